@@ -179,6 +179,7 @@ const NODE_MODULES: &[&str] = &[
     "clock",
     "keys",
     "identities",
+    "sites",
     "links",
     "setup",
     "counters",

@@ -119,6 +119,14 @@ impl Successors {
         }
     }
 
+    /// Whether the encoded `records` claim to have one with the key of `claims`, or with a later key. Nothing is verified.
+    pub fn has_key(records: &[u8], claims: &Claims) -> bool {
+        let mut claimed = records.as_chunks::<RECORD_LEN>().0.iter().map(IdentityRecord::claimed_id_and_serial);
+        claimed.any(|(id, serial)| {
+            id == claims.id && (serial >> 32) as u32 == claims.lineage() && (serial >> 16) as u16 >= claims.key_number()
+        })
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         self.newest.values().flat_map(|(_, bytes)| *bytes).collect()
     }

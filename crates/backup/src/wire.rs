@@ -100,6 +100,9 @@ pub enum Request {
     Retire(BackupId),
     /// [`Reply::Flag`] says whether clients must log in. It needs cluster version 5.
     HasLogins,
+    /// Like [`Self::Describe`], without the metadata and the schema. Only a node that serves only hardened tables answers
+    /// it, and such a node refuses [`Self::Describe`]. No node can therefore make a backup leave out the other tables.
+    DescribeHardenedOnly,
 }
 
 /// The steps that `quorum::backups` explains, in their order.

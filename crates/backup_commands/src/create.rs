@@ -90,6 +90,10 @@ pub async fn run(location: &Location, target: &Target, pace: u32) -> Result<Mani
 
 /// Like [`run`], but leaves out the tables that cannot be read, and names them.
 pub async fn run_on_available(location: &Location, target: &Target, pace: u32) -> Result<Manifest, Error> {
+    if target.hardened_only.is_some() {
+        // The hardened tables are left out only as a whole.
+        return run(location, target, pace).await;
+    }
     let nodes = Nodes::connect(target).await?;
     if nodes.version().await? < ClusterVersion::V4 {
         let why = "--skip-unavailable needs cluster version 4; finish the upgrade of all nodes first";
@@ -134,7 +138,8 @@ pub(crate) async fn take(
             )));
         }
         // The lock creates the directory. An unfinished backup needs no new point.
-        if let Err(refusal) = point::check_quorums(&nodes)
+        if !nodes.are_hardened_only()
+            && let Err(refusal) = point::check_quorums(&nodes)
             && !location.has(PROGRESS_FILE).await?
         {
             writer::check_unused(location).await?;
@@ -188,11 +193,18 @@ impl Creation<'_> {
     }
 
     async fn begin(&mut self) -> Result<Progress, Error> {
-        let Point { mut manifest, coverage, frozen, quorum } =
-            point::find(&mut self.nodes, self.purpose, self.tolerance.as_ref()).await?;
+        let Point { mut manifest, coverage, frozen, quorum } = if self.nodes.are_hardened_only() {
+            point::without_snapshots(&self.nodes)?
+        } else {
+            point::find(&mut self.nodes, self.purpose, self.tolerance.as_ref()).await?
+        };
         manifest.encrypted_for = self.writer.location.public_key();
         manifest.roles = self.writer.location.stored_roles(manifest.roles)?;
-        let stage = if quorum.is_some() { Stage::Batches } else { Stage::Transactional };
+        let stage = match quorum {
+            _ if self.nodes.are_hardened_only() => Stage::Hardened,
+            Some(_) => Stage::Batches,
+            None => Stage::Transactional,
+        };
         let progress = Progress { manifest, coverage, frozen, stage, position: None, quorum };
         if let Err(error) = self.save(&progress).await {
             // No later attempt would know these snapshots, and a node keeps only a few.

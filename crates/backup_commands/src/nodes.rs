@@ -50,6 +50,14 @@ pub struct Target {
     pub signer: Option<Result<Signer, Error>>,
     /// Whether to leave out the hardened tables.
     pub skip_hardened: bool,
+    /// The nodes of the configuration, if they serve only hardened tables. Such nodes have no metadata.
+    pub hardened_only: Option<Cluster>,
+}
+
+impl Target {
+    fn describe(&self) -> Request {
+        if self.hardened_only.is_some() { Request::DescribeHardenedOnly } else { Request::Describe }
+    }
 }
 
 type Connection = Rc<dyn Link>;
@@ -118,13 +126,13 @@ async fn relay(env: &Env, connection: &Connection, request: Vec<u8>, limit: Micr
 }
 
 fn decode(reply: &[u8]) -> Result<Reply, String> {
-    let reply: Result<Reply, String> = cluster::decode(reply).ok_or("the node does not serve backups")?;
+    let reply: Result<Reply, String> = cluster::decode(reply).ok_or("the node does not serve backups; upgrade it")?;
     reply.map_err(plain)
 }
 
 async fn connect(target: &Target, address: &str) -> Result<(Connection, Description), Error> {
     let connection = target.network.connect(address).await?;
-    match ask(&target.env, &connection, &Request::Describe).await {
+    match ask(&target.env, &connection, &target.describe()).await {
         Ok(Reply::Described(description)) => Ok((connection, description)),
         Ok(_) => Err(Error::Failed(format!("{address}: the reply is malformed"))),
         Err(why) if Refusal::of(&why) == Some(Refusal::NotSuperuser) => Err(Error::Failed(format!("{address}: {why}"))),
@@ -164,7 +172,8 @@ impl Nodes {
     /// For a capture, which connects again and again while a node is down.
     pub(crate) async fn connect_quietly(target: &Target) -> Result<Self, Error> {
         let (connection, first) = first_contact(target).await?;
-        let cluster = Cluster::decode(&first.metadata).map_err(Error::Failed)?;
+        let cluster = target.hardened_only.clone().map_or_else(|| Cluster::decode(&first.metadata), Ok);
+        let cluster = cluster.map_err(Error::Failed)?;
         let mut nodes = Self {
             env: target.env.clone(),
             target: target.clone(),
@@ -201,6 +210,11 @@ impl Nodes {
         self.members().filter(|(node, _)| self.connections.contains_key(node)).map(|(_, address)| address).collect()
     }
 
+    /// Whether the nodes serve only hardened tables, as the operator's configuration says.
+    pub(crate) fn are_hardened_only(&self) -> bool {
+        self.target.hardened_only.is_some()
+    }
+
     /// Whether no member has failed.
     pub(crate) fn has_all(&self) -> bool {
         self.members().all(|(node, _)| self.connections.contains_key(&node) && self.descriptions.contains_key(&node))
@@ -208,17 +222,19 @@ impl Nodes {
 
     /// Refreshes the descriptions, the metadata and the schema.
     pub(crate) async fn describe(&mut self) -> Result<(), Error> {
-        let replies = self.ask_all(&Request::Describe).await.into_iter();
+        let replies = self.ask_all(&self.target.describe()).await.into_iter();
         let described =
             replies.filter_map(|(node, reply)| if let Reply::Described(of) = reply { Some((node, of)) } else { None });
         self.descriptions = described.collect();
         let newest = |of: fn(&Description) -> &Bytes| {
             self.descriptions.values().map(of).max_by_key(|value| cluster::Register::version_of(value))
         };
-        let both = newest(|of| &of.metadata).zip(newest(|of| &of.schema));
-        let (metadata, schema) = both.ok_or_else(|| self.error("no member can be used"))?;
-        self.schema = Schema::decode(schema).map_err(|error| Error::Failed(error.to_string()))?;
-        self.cluster = Cluster::decode(metadata).map_err(Error::Failed)?;
+        if !self.are_hardened_only()
+            && let Some((metadata, schema)) = newest(|of| &of.metadata).zip(newest(|of| &of.schema))
+        {
+            self.schema = Schema::decode(schema).map_err(|error| Error::Failed(error.to_string()))?;
+            self.cluster = Cluster::decode(metadata).map_err(Error::Failed)?;
+        }
         // A node that has left may still answer, but it follows neither the schema nor the cluster time.
         let members: NodeSet = self.cluster.metadata.nodes().map(|(node, _)| node).collect();
         self.connections.retain(|node, _| members.contains(*node));

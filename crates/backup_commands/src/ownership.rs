@@ -17,9 +17,9 @@ pub(crate) struct Ownership {
     pub(crate) origin: Option<Origin>,
 }
 
-/// `None` below cluster version 5.
+/// `None` below cluster version 5, and without Accord.
 pub(crate) async fn identity(nodes: &Nodes, version: ClusterVersion) -> Result<Option<Identity>, Error> {
-    if version < ClusterVersion::V5 {
+    if version < ClusterVersion::V5 || nodes.are_hardened_only() {
         return Ok(None);
     }
     let mut cause = String::new();

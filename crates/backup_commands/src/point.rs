@@ -69,6 +69,35 @@ pub(crate) async fn find(nodes: &mut Nodes, purpose: Purpose, tolerance: Option<
     }
 }
 
+/// The start of a backup of nodes that serve only hardened tables, which are read as they are.
+pub(crate) fn without_snapshots(nodes: &Nodes) -> Result<Point, Error> {
+    // The median of the clocks, because a node may lie about its own.
+    let mut times = Vec::from_iter(nodes.descriptions.values().map(|of| of.now));
+    times.sort_unstable();
+    let manifest = first_manifest(nodes, random_id(&nodes.env)?, times[times.len() / 2], &nodes.schema);
+    Ok(Point { manifest, coverage: Coverage::default(), frozen: NodeSet::new(), quorum: None })
+}
+
+/// A manifest without roles and parts.
+fn first_manifest(nodes: &Nodes, id: BackupId, point: Hlc, schema: &Schema) -> Manifest {
+    let source = nodes.descriptions.values().next();
+    Manifest {
+        id,
+        cluster_id: nodes.cluster_id.clone(),
+        cluster_name: source.map(|of| of.cluster_name.clone()).unwrap_or_default(),
+        started_at_us: nodes.env.now().wall.0,
+        point_us: point.0,
+        sections: BTreeMap::new(),
+        schema: schema.redacted().encode().into(),
+        roles: Bytes::default(),
+        policy: Bytes::default(),
+        salvage: None,
+        omitted: Vec::new(),
+        encrypted_for: None,
+        unread_batch_logs: Vec::new(),
+    }
+}
+
 /// Fails if too few nodes are up for any attempt to succeed.
 pub(crate) fn check_quorums(nodes: &Nodes) -> Result<(), Error> {
     let Ok(coverage) = Coverage::of_transactions(&nodes.cluster, &nodes.schema) else { return Ok(()) };
@@ -124,27 +153,13 @@ async fn attempt(
         Err(why) => return Ok(Err(why)),
     };
     let mut registers = registers(nodes, id, &coverage, &frozen).await?;
-    let source = nodes.descriptions.values().next();
     // A manifest has the schema as one snapshot, which every release can read.
     let schema = match registers.remove(&SCHEMA_TABLE) {
         Some(stored) => Schema::decode(&stored).map_err(|error| Error::Failed(error.to_string()))?,
         None => Schema::new(nodes.cluster.metadata.group),
     };
-    let mut manifest = Manifest {
-        id,
-        cluster_id: nodes.cluster_id.clone(),
-        cluster_name: source.map(|of| of.cluster_name.clone()).unwrap_or_default(),
-        started_at_us,
-        point_us: point.0,
-        sections: BTreeMap::new(),
-        schema: schema.redacted().encode().into(),
-        roles: registers.remove(&ROLES_TABLE).unwrap_or_default(),
-        policy: Bytes::default(),
-        salvage: None,
-        omitted: Vec::new(),
-        encrypted_for: None,
-        unread_batch_logs: Vec::new(),
-    };
+    let roles = registers.remove(&ROLES_TABLE).unwrap_or_default();
+    let mut manifest = Manifest { started_at_us, roles, ..first_manifest(nodes, id, point, &schema) };
     if tolerance.is_some() {
         omissions::record(&mut manifest, &schema, Stage::Transactional, &troubled);
     }

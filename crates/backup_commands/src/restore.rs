@@ -68,6 +68,8 @@ enum Prepared<'a> {
     /// With the topology of the hardened tables.
     Whole(Box<Restore>, Option<Box<Topology>>),
     Graft(Box<Graft>, &'a NewName),
+    /// For nodes that serve only hardened tables, with the topology of those.
+    HardenedOnly(Box<Topology>),
 }
 
 pub(crate) fn refused(why: impl ToString) -> Error {
@@ -98,6 +100,9 @@ pub async fn run(
         let begun = begun(&archive, &nodes, options);
         let source = Source::open(&mut archive, options, begun).await?;
         let prepared = match &options.new_name {
+            _ if nodes.are_hardened_only() => {
+                prepare_hardened_only(&nodes, &source.moment.manifest, options, administrator.as_mut()).await?
+            }
             Some(name) => Prepared::Graft(
                 Box::new(graft::prepare(&nodes, &source, name, options.replication_factor).await?),
                 name,
@@ -115,7 +120,7 @@ pub async fn run(
     for warning in archive.damage().iter().chain(&source.warnings) {
         location.env.log(&format!("warning: {warning}"));
     }
-    if !source.moment.manifest.roles.is_empty() {
+    if !source.moment.manifest.roles.is_empty() && !nodes.are_hardened_only() {
         warn_without_logins(&nodes).await?;
     }
     nodes.describe().await?;
@@ -124,6 +129,10 @@ pub async fn run(
         Prepared::Whole(restore, hardened) => {
             let hardened = hardened.as_deref().zip(administrator.as_deref());
             restore_whole(&mut nodes, &mut source, restore, options, hardened).await?;
+        }
+        Prepared::HardenedOnly(topology) => {
+            let administrator = administrator.as_deref().expect("it has prepared the policy");
+            restore_hardened_only(&mut nodes, &mut source, topology, administrator).await?;
         }
     }
     Ok(Restored {
@@ -197,20 +206,73 @@ async fn prepare(
             why
         }));
     }
+    Ok(Prepared::Whole(restore, prepare_hardened(nodes, manifest, options, administrator).await?))
+}
+
+/// Fails unless the backup has only what such nodes can serve. Changes nothing.
+async fn prepare_hardened_only(
+    nodes: &Nodes,
+    manifest: &Manifest,
+    options: &Options,
+    administrator: Option<&mut Box<dyn Administrator + '_>>,
+) -> Result<Prepared<'static>, Error> {
+    if options.new_name.is_some() {
+        return Err(refused("hardened tables cannot be restored under another name"));
+    }
+    if let Some(name) = schema_of(manifest)?.keyspaces.keys().next() {
+        return Err(refused(format!(
+            "the backup has the ordinary keyspace {}, but the nodes are hardened_only",
+            plain(name)
+        )));
+    }
+    if !manifest.roles.is_empty() && !options.skip_roles {
+        return Err(refused("the backup has roles, which hardened_only nodes cannot store; pass --skip-roles"));
+    }
+    let topology = prepare_hardened(nodes, manifest, options, administrator).await?;
+    topology.map(Prepared::HardenedOnly).ok_or_else(|| refused("the backup has no hardened tables"))
+}
+
+/// Checks that the nodes are new, and signs the policy for them. Returns its topology, if the restore has hardened tables.
+async fn prepare_hardened(
+    nodes: &Nodes,
+    manifest: &Manifest,
+    options: &Options,
+    administrator: Option<&mut Box<dyn Administrator + '_>>,
+) -> Result<Option<Box<Topology>>, Error> {
+    let version = nodes.version().await?;
     let has_policy = nodes.policies().await?.values().any(Option::is_some);
     check_nodes(nodes, manifest, version, has_policy).map_err(|why| nodes.error(&refused(why).to_string()))?;
     let has_hardened = !manifest.policy.is_empty() && !options.skip_hardened;
     check_old_nodes_are_shut_out(nodes, manifest, has_hardened).map_err(refused)?;
     if !has_hardened {
-        return Ok(Prepared::Whole(restore, None));
+        return Ok(None);
     }
     let topology = match administrator.filter(|_| nodes.cluster_id == manifest.cluster_id) {
         Some(administrator) => administrator.prepare(manifest.policy.to_vec()).await.map_err(|error| error.to_string()),
         None => Err(format!("they need --config, and a cluster with the id {}", plain(&manifest.cluster_id))),
     };
-    let topology = topology
-        .map_err(|why| refused(format!("the backup has hardened tables: {why}; --skip-hardened leaves them out")))?;
-    Ok(Prepared::Whole(restore, Some(Box::new(topology))))
+    let advice = if nodes.are_hardened_only() { "" } else { "; --skip-hardened leaves them out" };
+    let topology = topology.map_err(|why| refused(format!("the backup has hardened tables: {why}{advice}")))?;
+    Ok(Some(Box::new(topology)))
+}
+
+async fn restore_hardened_only(
+    nodes: &mut Nodes,
+    source: &mut Source,
+    topology: &Topology,
+    administrator: &dyn Administrator,
+) -> Result<(), Error> {
+    let backup = source.moment.manifest.id;
+    nodes.env.log(&format!(
+        "restoring backup {backup}; the tables lack rows until it ends, so if it is interrupted, run the same command again"
+    ));
+    if nodes.descriptions.values().any(|of| of.mark.is_none()) {
+        require(nodes, nodes.to_members(&Request::Mark(Mark { backup, parts: 0 }))).await?;
+    }
+    administrator.publish().await?;
+    load(nodes, source, (backup, 0), Some(topology), &|_| ()).await?;
+    nodes.env.say(&format!("{}{}the restore is complete\n", summary(&source.full), source.description()));
+    Ok(())
 }
 
 async fn restore_whole(

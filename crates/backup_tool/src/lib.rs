@@ -48,12 +48,11 @@ async fn dispatch(env: &Env, action: &Action) -> Result<(), Error> {
         }
         Action::Continuous(ContinuousArgs { period, full_period, create }) => {
             let options = capture::Options { period: *period, full_period: *full_period, pace: create.pace };
-            capture::run(&create.open(env)?, &create.target.resolve(env)?, options, process::interrupt()?)
-                .await
-                .map(drop)
+            let target = create.target.resolve_for_capture(env)?;
+            capture::run(&create.open(env)?, &target, options, process::interrupt()?).await.map(drop)
         }
-        Action::Stop(target) => capture::stop(&target.resolve(env)?).await,
-        Action::Retire { id, target } => capture::retire(&target.resolve(env)?, *id).await,
+        Action::Stop(target) => capture::stop(&target.resolve_for_capture(env)?).await,
+        Action::Retire { id, target } => capture::retire(&target.resolve_for_capture(env)?, *id).await,
         Action::List(args) => {
             let options = list::Options { json: args.json, quick: args.quick };
             list::run(&args.location.open(env, false, None)?, options).await.map(drop)

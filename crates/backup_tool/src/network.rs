@@ -9,7 +9,7 @@ use backup_commands::{Env, Error, Target};
 use client::{ConnectOptions, Connection};
 use client_args::{Security, SecurityArgs};
 use operator::{Takeover, with_tls_defaults};
-use protocol::{Micros, NodeId, Topology};
+use protocol::{Bytes, Micros, NodeId, Topology};
 use settings::Config;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,6 +26,16 @@ impl TargetArgs {
         self.config.as_deref().map(Config::read).transpose().map_err(|error| Error::Config(error.to_string()))
     }
 
+    /// Like [`Self::resolve`], for the commands of a continuous backup.
+    pub(crate) fn resolve_for_capture(&self, env: &Env) -> Result<Target, Error> {
+        let target = self.resolve(env)?;
+        if target.hardened_only.is_some() {
+            let why = "hardened tables have no continuous backup; run `accordd backup create` at intervals";
+            return Err(Error::Config(why.to_owned()));
+        }
+        Ok(target)
+    }
+
     pub(crate) fn resolve(&self, env: &Env) -> Result<Target, Error> {
         let config = self.config()?;
         let listed = config.as_ref().map_or(&[][..], |config| &config.cluster.nodes);
@@ -36,7 +46,15 @@ impl TargetArgs {
         let security = security.resolve().map_err(|error| Error::Config(format!("backup: {error}")))?;
         let addresses =
             BTreeMap::from_iter(listed.iter().map(|entry| (NodeId(entry.id), entry.client_address().to_string())));
+        let hardened_only = config.as_ref().filter(|config| config.quorum.hardened_only);
+        if hardened_only.is_some() && self.skip_hardened {
+            return Err(Error::Config(
+                "--skip-hardened would leave out all tables of a hardened_only cluster".to_owned(),
+            ));
+        }
+        let hardened_only = hardened_only.map(|config| config.founding(|_| Bytes::default())).transpose();
         Ok(Target {
+            hardened_only: hardened_only.map_err(|error| Error::Config(error.to_string()))?,
             env: env.clone(),
             network: Rc::new(Sockets(security)),
             contacts: if self.contacts.is_empty() {

@@ -12,12 +12,11 @@ use auth::keygen::{identity_text, node_files};
 use auth::rand_core::UnwrapErr;
 use auth::{IdentityRecord, NodeSecrets, PublicKeys};
 use client_args::SecurityArgs;
-use node::identities::{Expiries, unix_seconds};
+use node::identities::{Expiries, NOTICE_SECONDS, unix_seconds};
 use node::keys::{SystemRandom, validity};
 use node::{Error, read_secrets};
-use operator::{Administrator, Current, IdentityAnswer, IdentitySurvey, administrator_of, read_saved};
+use operator::{Administrator, Confirm, Current, IdentityAnswer, IdentitySurvey, administrator_of, read_saved};
 use protocol::{Micros, NodeId};
-use quorum::hardened::Member;
 use settings::{Config, Mac};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,6 +52,8 @@ pub(crate) enum Action {
         /// How long they are valid from now, such as 90d. Ten years by default.
         #[arg(long, value_name = "DURATION", value_parser = parse_validity)]
         valid_for: Option<Duration>,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Write new key files for a node, wait until it has them, and have the cluster refuse its old key.
     Replace {
@@ -84,7 +85,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         let survey = keys.admin.survey_identities(&[]).await?;
         match args.action {
             Action::Show => keys.show(&survey).await,
-            Action::Renew { valid_for } => keys.renew(&survey, valid_for).await,
+            Action::Renew { valid_for, confirm } => keys.renew(&survey, valid_for, confirm).await,
             Action::Replace { node, now, wait } => keys.replace(&survey, NodeId(node), (!now).then_some(wait)).await,
         }
     })?;
@@ -103,7 +104,7 @@ impl Keys<'_> {
             say(&format!("node {}  key {}  until {}\n", node.0, claims.key_number(), tls::date(claims.not_after)));
         }
         let current = self.current(survey).await?;
-        let policy = current.as_ref().and_then(|current| current.survey.newest());
+        let policy = current.as_ref().and_then(|current| current.keys.survey.newest());
         let expiries = Expiries::new(survey.newest.values(), policy.map(|policy| &**policy), unix_seconds());
         for (name, end) in &expiries.clients {
             say(&format!("client {name}  until {}\n", tls::date(*end)));
@@ -117,7 +118,7 @@ impl Keys<'_> {
         check_confirmed(survey, None)
     }
 
-    async fn renew(&self, survey: &IdentitySurvey, term: Option<Duration>) -> Result<(), Error> {
+    async fn renew(&self, survey: &IdentitySurvey, term: Option<Duration>, confirm: Confirm) -> Result<(), Error> {
         let seconds = term.map_or(DEFAULT_DAYS * 86_400, |term| term.as_secs());
         if !(1..=TERM_MAX_SECONDS).contains(&seconds) {
             return Err(Error::Config("--valid-for must be from 1s to 36500d".into()));
@@ -131,6 +132,10 @@ impl Keys<'_> {
             )));
         }
         check_renewable(survey)?;
+        if seconds < NOTICE_SECONDS {
+            let term = humantime::format_duration(Duration::from_secs(seconds));
+            confirm.ask(&format!("All identities expire in {term}. No node starts then, and hardened tables stop."))?;
+        }
         let (not_before, now) = validity(0).into_inner();
         let mut records = Vec::new();
         let mut files = Vec::new();
@@ -158,7 +163,7 @@ impl Keys<'_> {
         let unlisted = || Error::Config(format!("node {id} is not among [cluster] nodes"));
         let claims = survey.newest.get(&node).ok_or_else(unlisted)?.claims();
         check_replaceable(survey, node, wait.is_some())?;
-        let policy = self.current(survey).await?.and_then(|current| current.survey.newest().cloned());
+        let policy = self.current(survey).await?.and_then(|current| current.keys.survey.newest().cloned());
         let keys = PublicKeys::from(claims);
         let is_unfinished = match survey.report(node) {
             Some(_) => policy.as_ref().and_then(|policy| policy.member_keys(node)).is_some_and(|named| *named != keys),
@@ -253,18 +258,14 @@ impl Keys<'_> {
 
     async fn update_policy(&self, survey: &IdentitySurvey, records: &[IdentityRecord]) -> Result<(), Error> {
         let Some(current) = self.current(survey).await? else { return Ok(()) };
-        let Some(policy) = current.survey.newest() else { return Ok(()) };
+        let Some(policy) = current.keys.survey.newest() else { return Ok(()) };
         let mut draft = current.draft()?;
         for claims in records.iter().map(IdentityRecord::claims) {
             let node = NodeId(claims.id);
-            let Some(member) = policy.members().get(&node) else { continue };
-            let mut until = claims.not_after;
             if policy.is_revoked(node) {
                 eprintln!("warning: node {0} stays revoked; `accordd hardened renew-node {0}` ends that", node.0);
-                until = 0;
             }
-            let keys = PublicKeys::from(claims).encode().into();
-            draft.set_member(node, Member { keys, until, ..member.clone() }).map_err(Error::Config)?;
+            current.keys.take_in(&mut draft, claims).map_err(Error::Failed)?;
         }
         let next = Arc::new(draft.sign(&self.admin.secret).map_err(Error::Config)?);
         let now = Micros::from_secs(unix_seconds());
@@ -340,6 +341,9 @@ fn unchanged(why: &str) -> Error {
 
 /// Identities that were meant to last twelve months must not expire in twelve minutes.
 fn parse_validity(text: &str) -> Result<Duration, String> {
+    if let Ok(count) = text.trim().parse::<u64>() {
+        return Err(format!("add a unit, as in {count}d"));
+    }
     if let Some(count) = text.strip_suffix('m').and_then(|count| count.trim().parse::<u64>().ok()) {
         return Err(format!("write {count}months or {count}min"));
     }
@@ -353,6 +357,7 @@ mod tests {
     #[test]
     fn months_are_not_mistaken_for_minutes() {
         assert_eq!(parse_validity("12m").unwrap_err(), "write 12months or 12min");
+        assert_eq!(parse_validity("365").unwrap_err(), "add a unit, as in 365d");
         assert_eq!(parse_validity("12min"), Ok(Duration::from_secs(720)));
         assert!(parse_validity("12months").unwrap() >= Duration::from_secs(365 * 86_400));
     }

@@ -307,7 +307,7 @@ impl Report {
             for node in self.nodes.iter().filter(|node| !node.up && !node.refused) {
                 problems.push(format!("start node {}; the other nodes wait for it", node.id));
             }
-        } else if self.writes.is_stopped && self.down > 0 {
+        } else if self.writes.is_stopped && self.nodes.iter().any(|node| !node.up && !node.refused) {
             let advice = "start or rebuild the nodes that are down; if a majority is lost for good, see `accordd backup salvage --help`";
             problems.push(advice.to_owned());
         }

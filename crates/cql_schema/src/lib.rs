@@ -119,9 +119,9 @@ pub struct Keyspace {
 }
 
 impl Keyspace {
-    /// The replication group of the keys of `table`. The signed policy places a hardened table by its number of replicas.
-    pub fn group_of(&self, table: &Table) -> u8 {
-        if Storage::is_hardened(table.id) { self.replication.factor } else { self.replication.group() }
+    /// The replication group of the keys of a table, which is the same for all tables of the keyspace.
+    pub fn group_of(&self, _table: &Table) -> u8 {
+        self.replication.group()
     }
 }
 

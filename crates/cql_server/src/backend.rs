@@ -327,6 +327,11 @@ pub trait Backend: 'static {
         Security::default()
     }
 
+    /// Whether the cluster stores roles. If not, only `admin` can log in, with the password of the node's settings.
+    fn stores_roles(&self) -> bool {
+        true
+    }
+
     /// Whether transactions still run at the time at which this node stopped, because no majority has told it the present.
     fn is_time_behind(&self) -> bool {
         false

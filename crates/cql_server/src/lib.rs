@@ -79,6 +79,7 @@ pub use error::{Error, Shortfall, WriteType};
 pub use group::{PortGroup, PortMemory, RequestCounts};
 pub use port::{ClientPort, PortHandle};
 pub use requests::order::{PORT_PREFIX, RequestInfo, RequestReport};
+pub use security::login::CANNOT_CHECK_LOGINS;
 pub use security::{Caller, Security};
 pub use snapshots::SnapshotLimits;
 pub use statistics::{Call, Label, SlowStatement, StatementTotals, Statistics, StatisticsConfig, Totals};

@@ -1,10 +1,13 @@
 //! The administrator's changes to the policy.
 
+mod placing;
+
 use auth::{AdminSecret, ClusterId, PublicKeys};
 use cql_txn::ast::{AlterTable, Alteration, CreateTable, OptionValue, StatementKind};
 use cql_txn::{Action, Ddl, Schema, TableChange, Type};
 use protocol::{Bytes, ClusterVersion, GROUP_MAX, Micros, NodeId, TableId, paranoid};
-use quorum_protocol::hardened::policy::{Body, DOMAIN, POLICY_MAX};
+use quorum_protocol::hardened::placement::{Placement, Sites};
+use quorum_protocol::hardened::policy::{Body, POLICY_MAX};
 use quorum_protocol::hardened::{CUSTODIAN, Client, Grant, Member, Moving, Options, Policy, Rules};
 use std::collections::BTreeMap;
 
@@ -21,6 +24,10 @@ const CUSTODIAN_NAME: &str = "(administrator)";
 pub struct Draft {
     body: Body,
     schema: Schema,
+    /// The sites as the administrator knows them. They are signed only if the draft `may_place`.
+    sites: Sites,
+    /// Whether the cluster has version 6.
+    may_place: bool,
 }
 
 impl Draft {
@@ -35,8 +42,9 @@ impl Draft {
             tables: BTreeMap::new(),
             schema: Bytes::default(),
             moving: None,
+            placement: Placement::default(),
         };
-        Self { body, schema }
+        Self { body, schema, sites: Sites::new(), may_place: false }
     }
 
     /// The policy that follows `policy`.
@@ -44,11 +52,13 @@ impl Draft {
         Self {
             body: Body { epoch: policy.epoch() + 1, ..policy.body().clone() },
             schema: Schema::clone(policy.definitions()),
+            sites: policy.body().placement.sites.clone(),
+            may_place: !policy.body().placement.is_empty(),
         }
     }
 
-    /// The tables, clients and grants of `policy` on the members of this draft, with an epoch above `epoch`. Fails if there
-    /// are too few members.
+    /// The tables, clients and grants of `policy` on the members of this draft, with an epoch above `epoch`. A key that
+    /// `policy` has revoked stays so. Fails if there are too few members.
     pub fn taking_over(self, policy: &Policy, epoch: u64) -> Result<Self, String> {
         let mut draft = Self::after(policy);
         let count = self.body.members.len();
@@ -56,7 +66,15 @@ impl Draft {
             return Err(format!("a table has {} replicas, but there are only {count} nodes", rules.replicas));
         }
         draft.body.members = self.body.members;
+        for member in draft.body.members.values_mut() {
+            if policy.members().values().any(|old| old.until == 0 && old.keys == member.keys) {
+                member.until = 0;
+            }
+        }
         draft.body.moving = None;
+        draft.sites = self.sites;
+        draft.may_place = self.may_place;
+        draft.place_on_new_members()?;
         draft.body.epoch = draft.body.epoch.max(epoch + 1);
         draft.schema.largest_group = self.schema.largest_group;
         draft.change(None, |_| {})?;
@@ -69,11 +87,8 @@ impl Draft {
             self.body.tables.values().all(|rules| rules.version <= self.body.epoch),
             "a table's version is an epoch that has been reached, so that no later change repeats it"
         );
-        self.body.schema = self.schema.encode().into();
-        self.body.put_frozen_marks();
-        self.body.hide_rules(&self.schema);
-        let mut message = DOMAIN.to_vec();
-        quorum_protocol::encode(&self.body, &mut message);
+        self.body.placement.sites = self.signed_sites();
+        let message = self.body.into_message(&self.schema);
         let signed = [&admin.sign(&message), &message[..]].concat();
         if signed.len() > POLICY_MAX {
             return Err(format!("the policy would have {} bytes; the limit is {POLICY_MAX}", signed.len()));
@@ -81,7 +96,8 @@ impl Draft {
         Policy::open(&signed, &admin.public(), None).map_err(str::to_owned)
     }
 
-    /// Runs a statement that creates, alters, truncates or drops a keyspace, type or table. Returns its warnings.
+    /// Runs a statement that creates, alters, truncates or drops a keyspace, type or table. Returns its warnings. A new
+    /// keyspace goes to the sites of [`Self::with_sites`].
     pub fn ddl(&mut self, text: &str) -> Result<Vec<String>, String> {
         let mut parsed = cql_txn::parse(text).map_err(|error| error.to_string())?;
         let options = match &mut parsed.kind {
@@ -105,7 +121,9 @@ impl Draft {
         if matches!(ddl, Ddl::AlterTable { change: TableChange::With { mode: Some(_), .. }, .. }) {
             return Err("a hardened table has no transactional_mode".to_owned());
         }
-        let mut next = ddl.apply_signed(&self.schema).map_err(|error| error.to_string())?;
+        let mut warnings = ddl.warnings();
+        let mut next =
+            self.with_group(ddl, &mut warnings)?.apply_signed(&self.schema).map_err(|error| error.to_string())?;
         if let Ddl::CreateTable { keyspace, table, .. } = ddl
             && options.is_some_and(|options| options.is_serial)
             && self.schema.table(keyspace, &table.name).is_none()
@@ -128,14 +146,15 @@ impl Draft {
             // TRUNCATE gives the table a new id, so find it by its name.
             let before = self.schema.table(&keyspace.name, &table.name);
             let mut rules = before.and_then(|before| self.body.tables.get(&before.id)).cloned().unwrap_or_else(|| {
-                Rules { version: 0, replicas, options: options.unwrap_or_default(), grants: BTreeMap::new() }
+                let group = keyspace.replication.group();
+                Rules { version: 0, replicas, group, options: options.unwrap_or_default(), grants: BTreeMap::new() }
             });
             if before != Some(table) {
                 rules.version = self.body.epoch;
             }
             tables.insert(table.id, rules);
         }
-        let mut warnings = ddl.warnings();
+        self.list_groups_of(&next)?;
         warnings.extend(ddl.feed_warning(&self.schema, ClusterVersion::LATEST));
         self.schema = next;
         self.body.tables = tables;
@@ -253,9 +272,8 @@ impl Draft {
     /// Begins to add a member, remove one, or both. A new member takes the token of the leaving one, or else halves the
     /// widest range.
     pub fn begin_move(&mut self, joining: Option<(NodeId, Member)>, leaving: Option<NodeId>) -> Result<(), String> {
-        if self.body.moving.is_some() {
-            return Err("another move has not ended; run `accordd hardened move` without options to finish it".into());
-        }
+        self.check_no_move()?;
+        let before = self.body.clone();
         let members = &mut self.body.members;
         let freed = leaving
             .map(|node| {
@@ -283,7 +301,16 @@ impl Draft {
         }
         self.body.moving = Some(moving);
         self.schema.largest_group = count.min(GROUP_MAX) as u8;
+        self.list_groups_that_would_stray(&before);
+        self.step_lists()?;
         self.change(None, |_| {})
+    }
+
+    fn check_no_move(&self) -> Result<(), String> {
+        if self.body.moving.is_some() {
+            return Err("another move has not ended; run `accordd hardened move` without options to finish it".into());
+        }
+        Ok(())
     }
 
     /// Ends the move. Every correct member must have received its rows.
@@ -291,6 +318,7 @@ impl Draft {
         if let Some(node) = self.body.moving.take().and_then(|moving| moving.leaving) {
             self.body.members.remove(&node);
         }
+        self.end_step();
     }
 
     /// The members.

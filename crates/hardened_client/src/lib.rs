@@ -9,6 +9,8 @@
 mod admin;
 mod clock;
 mod countersign;
+mod current_keys;
+mod identities;
 mod proof;
 mod range_listing;
 mod rollout;
@@ -18,6 +20,8 @@ mod verifier;
 
 pub use admin::Draft;
 pub use clock::{CheckedClock, DriverTime};
+pub use current_keys::CurrentKeys;
+pub use identities::IdentityReports;
 pub use proof::ProvenRead;
 pub use range_listing::RangeListing;
 pub use rollout::{Command, Plan, Rollout};

@@ -28,7 +28,7 @@ pub struct Plan {
     pub nodes: NodeSet,
     /// Whether it ends the revocations in progress.
     pub ends_revocations: bool,
-    /// Whether it ends the move in progress.
+    /// Whether it ends the move in progress, and goes on until every listed group is where its definition says.
     pub ends_move: bool,
     /// Unpredictable bytes, from which the nonces are derived.
     pub seed: [u8; 16],
@@ -227,8 +227,22 @@ impl<'a> Rollout<'a> {
             self.report_at = local.mono + REPORT_PERIOD;
             return self.countersign(local, Box::new(pass));
         }
-        if self.plan.ends_move && self.policy.moving().is_some() {
+        if !self.plan.ends_move {
+            self.end(Ok(self.copied));
+        } else if self.policy.moving().is_some() {
+            self.filled = NodeSet::new();
             self.stage = Stage::Moving(local.mono);
+        } else {
+            self.take_next_step(local)?;
+        }
+        Ok(())
+    }
+
+    fn take_next_step(&mut self, local: Now) -> Result<(), String> {
+        let mut draft = Draft::after(&self.policy);
+        if draft.begin_step()? {
+            self.policy = Arc::new(draft.sign(self.admin)?);
+            self.publish(local);
         } else {
             self.end(Ok(self.copied));
         }

@@ -185,6 +185,10 @@ impl Survey {
         self.newest.as_ref()
     }
 
+    pub(super) fn has(&self, mutant: Mutant) -> bool {
+        self.trust.has(mutant)
+    }
+
     fn epoch(&self) -> u64 {
         self.newest.as_ref().map_or(0, |policy| policy.epoch())
     }
@@ -225,6 +229,16 @@ impl Survey {
         let earlier = self.signed().filter(|of| (1..ClusterVersion::V3 as u8).contains(&of.version)).count();
         let silent: NodeSet = self.members.keys().copied().filter(|node| !self.signers.contains(*node)).collect();
         self.has_policy_of_version_3() || (self.can_spare(&silent, self.faults()) && earlier <= self.faults())
+    }
+
+    /// Whether all but f members attest to cluster version 6, so that keyspaces may follow data centres.
+    pub fn allows_placement(&self) -> bool {
+        let has_version_6 = |node: &NodeId| {
+            self.signers.contains(*node)
+                && self.attestation(*node).is_ok_and(|of| of.version >= ClusterVersion::V6 as u8)
+        };
+        let lacking: NodeSet = self.members.keys().copied().filter(|node| !has_version_6(node)).collect();
+        lacking.len() < self.members.len() && self.can_spare(&lacking, self.faults())
     }
 
     /// The members that count without a signature.
@@ -283,7 +297,7 @@ impl Survey {
     /// Succeeds if `policy` is on all but f members, and no operation can find a quorum under an older one.
     pub(super) fn check_published(&self, policy: &Policy) -> Result<(), String> {
         self.all_but_f(|node| self.check_holds(node, policy))?;
-        let groups: BTreeSet<u8> = policy.body().tables.values().map(|rules| rules.replicas).collect();
+        let groups: BTreeSet<u8> = policy.body().tables.values().map(|rules| rules.group).collect();
         for shard in policy.topology().shards().iter().filter(|shard| groups.contains(&shard.range.group)) {
             let lacking: NodeSet =
                 shard.nodes().iter().filter(|node| self.check_holds(*node, policy).is_err()).collect();

@@ -141,6 +141,8 @@ pub struct Verifier {
     last_timestamp: u64,
     /// Whether the members have attested that they can store the writes of cluster version 3.
     has_version_3: bool,
+    /// The shortest round trip to any member of each data centre.
+    round_trips: BTreeMap<String, Micros>,
 }
 
 impl Verifier {
@@ -159,6 +161,7 @@ impl Verifier {
             suspected_at: Micros(0),
             last_timestamp: 0,
             has_version_3: false,
+            round_trips: BTreeMap::new(),
         })
     }
 
@@ -201,10 +204,29 @@ impl Verifier {
         &self.suspicion
     }
 
+    /// Takes the time in which a member has answered a request by itself.
+    pub fn on_round_trip(&mut self, node: NodeId, time: Micros) {
+        if let Some(data_centre) = self.policy.data_centre(node) {
+            let shortest = self.round_trips.entry(data_centre.to_owned()).or_insert(time);
+            *shortest = time.min(*shortest);
+        }
+    }
+
+    /// The replicas of `key` in the order in which they serve as proxies. The nearest data centre is first, and the clients
+    /// near it agree on one proxy for each partition.
+    fn proxies(&self, now: Now, key: &Key) -> SmallVec<[NodeId; 8]> {
+        let mut replicas = self.policy.replicas(key, now.wall);
+        if !self.round_trips.is_empty() {
+            let round_trip = |node| self.round_trips.get(self.policy.data_centre(node)?).copied();
+            replicas.sort_by_key(|node| round_trip(*node).unwrap_or(Micros(u64::MAX)));
+        }
+        replicas
+    }
+
     fn begin(&self, now: Now, key: &Key) -> Result<Operation, Refusal> {
         let rules = self.policy.rules(key.table).ok_or(Refusal::UnknownTable)?;
-        let key = Key::with_token(rules.replicas, key.routing.token, key.table, &key.partition);
-        let replicas = self.policy.replicas(&key, now.wall);
+        let key = Key::with_token(rules.group, key.routing.token, key.table, &key.partition);
+        let replicas = self.proxies(now, &key);
         if replicas.len() < rules.quorum() {
             return Err(Refusal::Invalid("too many members of the policy have expired or are revoked"));
         }

@@ -3,11 +3,11 @@
 use crate::Administrator;
 use crate::links::Answered;
 use auth::keygen::parse_identity;
-use auth::{Identity, PublicKeys, Successors};
-use node::identities::wire::{PREFIX, Reply, Report};
+use auth::{Identity, PublicKeys};
 use node::{Error, read_key};
 use protocol::NodeId;
-use quorum::hardened::Policy;
+use quorum::hardened::identity_report::Report;
+use quorum::hardened::{IdentityReports, Policy};
 use std::collections::BTreeMap;
 
 /// The identities of the nodes of the configuration.
@@ -30,48 +30,23 @@ pub enum IdentityAnswer {
     Silent(String),
 }
 
-/// The unverified replies of the nodes, and the identities that follow from them.
-pub(crate) struct Reports {
-    nonce: [u8; 16],
-    /// `None` if the node has not understood the request.
-    replies: BTreeMap<NodeId, Result<Option<Reply>, String>>,
-    /// For each node of the configuration: the identity in its file or a later one, or why the file is unusable.
-    pub(crate) newest: BTreeMap<NodeId, Result<Identity, String>>,
-}
-
-impl Reports {
-    /// Whether `node` has signed its report with `keys`.
-    pub(crate) fn is_signed(&self, node: NodeId, keys: &PublicKeys) -> bool {
-        matches!(self.replies.get(&node), Some(Ok(Some(Ok((report, signature)))))
-            if keys.has_signed(&report.message(&self.nonce), signature))
-    }
-
-    /// Whether no node has sent a report, as before cluster version 5.
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.replies.values().any(|reply| matches!(reply, Ok(Some(Ok(_)))))
-    }
-}
-
 impl Administrator<'_> {
     /// Sends the encoded `records` to the nodes of the configuration, and to the members of `policy`.
-    pub(crate) async fn ask_identities(&self, records: &[u8], policy: Option<&Policy>) -> Result<Reports, Error> {
-        let mut nonce = [0; 16];
-        node::entropy::fill(&mut nonce)?;
+    pub(crate) async fn ask_identities(
+        &self,
+        records: &[u8],
+        policy: Option<&Policy>,
+    ) -> Result<IdentityReports, Error> {
+        let files = self.nodes().iter().map(|node| (node, self.read_identity(node))).collect();
+        let mut reports = IdentityReports::new(self.trust(), crate::administrator::random()?, files);
         let (mut links, nodes) = self.links_to_members(policy);
         for node in nodes.iter() {
-            links.ask(0, node, [&PREFIX[..], &nonce, records].concat());
+            links.ask(0, node, reports.request(records));
         }
-        let mut successors = Successors::new(self.secret.public(), self.config.cluster_id());
-        let mut replies = BTreeMap::new();
         while let Some(Answered { node, reply, .. }) = links.next().await {
-            let reply: Result<Option<Reply>, String> = reply.map(|bytes| quorum::decode(&bytes));
-            if let Ok(Some(Ok((report, _)))) = &reply {
-                successors.learn(&report.successors);
-            }
-            replies.insert(node, reply);
+            reports.on_reply(node, reply.as_deref().map_err(String::clone));
         }
-        let newest = |node| (node, self.read_identity(node).map(|identity| successors.newest(identity)));
-        Ok(Reports { nonce, replies, newest: self.nodes().iter().map(newest).collect() })
+        Ok(reports)
     }
 
     fn read_identity(&self, node: NodeId) -> Result<Identity, String> {
@@ -89,10 +64,10 @@ impl Administrator<'_> {
     pub async fn survey_identities(&self, records: &[u8]) -> Result<IdentitySurvey, Error> {
         let mut reports = self.ask_identities(records, None).await?;
         let mut survey = IdentitySurvey { newest: BTreeMap::new(), answers: BTreeMap::new() };
-        for (node, identity) in std::mem::take(&mut reports.newest) {
-            let identity = identity.map_err(Error::Config)?;
-            let is_signed = reports.is_signed(node, &PublicKeys::from(identity.claims()));
-            let answer = match reports.replies.remove(&node).expect("each node of the configuration was asked") {
+        for node in self.nodes().iter() {
+            let identity = reports.newest(node).map_err(Error::Config)?;
+            let is_signed = reports.signed(node, &PublicKeys::from(identity.claims())).is_some();
+            let answer = match reports.take_reply(node) {
                 Ok(Some(Ok((report, _)))) if is_signed => IdentityAnswer::Signed(report),
                 Ok(Some(Ok(_))) => IdentityAnswer::OtherKey,
                 Ok(Some(Err(why))) => IdentityAnswer::Refused(why.replace(char::is_control, " ")),

@@ -30,20 +30,28 @@ impl<'c> Takeover<'c> {
         let saved = read_saved(&admin, &saved_file)?;
         let found = admin.fetch(None).await?;
         let first = found.first_draft()?;
-        let policy = match found.survey.newest().cloned() {
+        let draft = first.taking_over(&old, saved.map_or(0, |saved| saved.epoch())).map_err(Error::Config)?;
+        let policy = match found.keys.survey.newest().cloned() {
             // An interrupted restore has published it.
             Some(current)
-                if current.members() == first.members()
+                if current.members() == draft.members()
                     && current.definitions().keyspaces == old.definitions().keyspaces =>
             {
                 current
             }
             Some(_) => return Err(Error::Failed("the cluster has other hardened tables".to_owned())),
-            None => {
-                let draft = first.taking_over(&old, saved.map_or(0, |saved| saved.epoch()));
-                Arc::new(draft.and_then(|draft| draft.sign(&admin.secret)).map_err(Error::Config)?)
-            }
+            None => Arc::new(draft.sign(&admin.secret).map_err(Error::Config)?),
         };
+        for node in policy.members().keys().filter(|node| policy.is_revoked(**node)) {
+            eprintln!(
+                "warning: the key of node {0} stays revoked; run `accordd keys replace {0}` after the restore",
+                node.0
+            );
+        }
+        let sites = node::configured_sites(config);
+        for keyspace in policy.body().ring(&sites).misplaced(policy.definitions(), policy.topology()) {
+            eprintln!("warning: {}", node::misplaced_warning(keyspace));
+        }
         Ok(Self { admin, saved_file, policy })
     }
 

@@ -25,6 +25,14 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     T::deserialize(&mut deserializer).ok()
 }
 
+/// The bytes that follow the first MessagePack value.
+pub(crate) fn after_value(mut bytes: &[u8]) -> Option<&[u8]> {
+    let mut deserializer = rmp_serde::Deserializer::new(&mut bytes);
+    deserializer.set_max_depth(DEPTH_MAX);
+    serde::de::IgnoredAny::deserialize(&mut deserializer).ok()?;
+    Some(bytes)
+}
+
 /// Appends a length and the bytes.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&length(bytes));

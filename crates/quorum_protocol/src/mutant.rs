@@ -67,6 +67,10 @@ pub enum Mutant {
     PublishedAtOnce,
     /// A policy counts as published without a quorum of each shard.
     ShardsUncounted,
+    /// A key from the administrator's files enters the policy without the members' reports.
+    IdentityFilesTrusted,
+    /// A key that replaces another enters the policy although few members know of it.
+    NewKeyUnconfirmed,
     /// A writer of a serial table proposes its own write although another is waiting for the same place.
     PendingProposalIgnored,
     /// It does so although an accepted proposal shows that the place has been taken.

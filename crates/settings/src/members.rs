@@ -54,7 +54,8 @@ impl Config {
         Metadata::first(members.collect(), &self.founding_ring()).and_then(Cluster::new).map_err(refused)
     }
 
-    fn site_of(&self, entry: &NodeEntry) -> Site {
+    /// The data centre and the rack of a node.
+    pub fn site_of(&self, entry: &NodeEntry) -> Site {
         let data_centre = entry.data_centre.as_ref().unwrap_or(&self.cluster.data_centre).clone();
         Site { data_centre, rack: entry.rack.as_ref().unwrap_or(&self.cluster.rack).clone() }
     }

@@ -70,6 +70,7 @@ fn a_restore_stops_waiting_for_a_node_once_that_has_left() {
         cluster_id: None,
         signer: None,
         skip_hardened: false,
+        hardened_only: None,
     };
     let mut nodes = Nodes::connect(&target).now_or_never().unwrap().unwrap();
     assert_eq!(crate::loading::await_placement(&mut nodes).now_or_never(), None);

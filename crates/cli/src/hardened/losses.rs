@@ -20,8 +20,19 @@ pub(super) fn between(current: &Policy, next: &Policy) -> Option<String> {
         if let Some(node) = moving.leaving {
             lines.push(format!("Node {} hands over its rows of hardened tables, and then erases them.", node.0));
         }
+        if moving.leaving.is_none() && moving.joining.is_none() {
+            lines.push(
+                "Partitions get other replicas. The move cannot be cancelled, and needs every member.".to_owned(),
+            );
+        }
         if let Some(node) = moving.joining {
             lines.push(format!("The move cannot be cancelled, and ends only once node {} has its rows.", node.0));
+        }
+    }
+    for keyspace in current.definitions().keyspaces.values() {
+        let is_listed = |policy: &Policy| policy.body().placement.groups.contains_key(&keyspace.replication.group());
+        if is_listed(next) && !is_listed(current) {
+            lines.push(format!("Clients of release 0.5.0 or earlier can no longer use keyspace {}.", keyspace.name));
         }
     }
     (!lines.is_empty()).then(|| lines.join("\n"))

@@ -14,6 +14,7 @@ use node::clock::Clock;
 use operator::Confirm;
 use operator::{Administrator, Current, administrator_of, read_saved, save_policy};
 use protocol::{Micros, NodeId};
+use quorum::hardened::placement::Sites;
 use quorum::hardened::{Command, Draft, Member, Plan, Policy};
 use settings::Config;
 use std::fs::File;
@@ -53,7 +54,7 @@ pub(crate) struct Term {
 /// The sub-commands of `hardened`.
 #[derive(Debug, Clone, clap::Subcommand)]
 pub(crate) enum Action {
-    /// Create or drop keyspaces, types and hardened tables, or alter or truncate a table. All statements take effect, or none.
+    /// Create, alter or drop keyspaces, types and hardened tables, or truncate a table. All statements take effect, or none.
     Ddl {
         /// One CQL statement per argument, with qualified names.
         #[arg(value_name = "STATEMENT", required = true)]
@@ -95,7 +96,8 @@ pub(crate) enum Action {
     RevokeNode { node: u32 },
     /// Take a node's newest identity, and its address from the configuration. This also ends a revocation.
     RenewNode { node: u32 },
-    /// Move hardened tables onto a node of the cluster, off one, or from one to another. Without options, finish a move.
+    /// Move hardened tables onto a node of the cluster, off one, or from one to another, or move a keyspace to its data
+    /// centres. Without options, finish a move.
     Move {
         /// The node that is to store no hardened table any more. It may be dead.
         #[arg(long, value_name = "ID")]
@@ -103,10 +105,13 @@ pub(crate) enum Action {
         /// The node that is to store its share. The configuration must list it.
         #[arg(long, value_name = "ID")]
         to: Option<u32>,
+        /// The keyspace whose rows are to move to the data centres and racks of its definition.
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["from", "to"])]
+        keyspace: Option<String>,
     },
     /// Send the newest policy to the nodes again, finish an interrupted revocation or key replacement, and revoke expired write access.
     Publish,
-    /// Print the members, clients, tables and access lists.
+    /// Print the members, clients, tables and access lists, and which losses each keyspace survives.
     Show,
 }
 
@@ -165,7 +170,7 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
 async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -> Result<(), Error> {
     let action = &args.action;
     let current = admin.fetch(read_saved(admin, saved_file)?.map(Arc::new)).await?;
-    let survey = &current.survey;
+    let survey = &current.keys.survey;
     let newest = survey.newest().cloned();
     let none = || Error::Config("there is no policy yet; create a table with `accordd hardened ddl`".into());
     let now = survey.time().unwrap_or_else(|| Clock::start().now().wall);
@@ -173,7 +178,9 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
     let policy = match action {
         Action::Show => {
             let policy = newest.ok_or_else(none)?;
-            say(&show::text(&policy, now));
+            let sites = sites_of(admin, &policy);
+            say(&show::text(&policy, &sites, now));
+            warn_of_misplaced(&policy, &sites);
             warn_of_expired(&policy, now);
             warn_of_replaced_keys(&current);
             return Ok(());
@@ -186,10 +193,12 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
             draft.freeze_expired(now, &admin.secret).map_err(Error::Config)?;
             Arc::new(draft.sign(&admin.secret).map_err(Error::Config)?)
         }
-        Action::Publish | Action::Move { from: None, to: None } if current.replaced_keys().is_empty() => {
+        Action::Publish | Action::Move { from: None, to: None, keyspace: None }
+            if current.keys.replaced_keys().is_empty() =>
+        {
             newest.ok_or_else(none)?
         }
-        Action::Publish | Action::Move { from: None, to: None } => {
+        Action::Publish | Action::Move { from: None, to: None, keyspace: None } => {
             Arc::new(current.draft()?.sign(&admin.secret).map_err(Error::Config)?)
         }
         _ => {
@@ -212,7 +221,7 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
             Arc::new(policy)
         }
     };
-    for (node, identity) in current.replaced_keys() {
+    for (node, identity) in current.keys.replaced_keys() {
         eprintln!("node {} runs with key {}, which this policy takes in", node.0, identity.claims().key_number());
     }
     let plan = Plan {
@@ -233,13 +242,36 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
             "freezing the key and countersigning its writes; if this is interrupted, run `accordd hardened publish`"
         );
     }
-    let copied = admin.roll_out(policy, plan, |command| perform(command, saved_file, now)).await?;
+    let mut published = Arc::clone(&policy);
+    let follow = |command| {
+        if let Command::Published { policy, .. } = &command {
+            published = Arc::clone(policy);
+        }
+        perform(command, saved_file, now)
+    };
+    let copied = admin.roll_out(policy, plan, follow).await?;
+    let sites = sites_of(admin, &published);
+    say(&show::changes_of_survival(survey.newest().map(Arc::as_ref), &published, &sites));
+    warn_of_misplaced(&published, &sites);
     if was_frozen && ends_revocations {
         say(&format!("the revocation is complete; countersigned {copied} writes\n"));
     } else if was_frozen {
         eprintln!("warning: a revocation has not ended; run `accordd hardened publish`");
     }
     Ok(())
+}
+
+/// The sites in the configuration, and for other members those in the policy.
+fn sites_of(admin: &Administrator<'_>, policy: &Policy) -> Sites {
+    let mut sites = policy.body().placement.sites.clone();
+    sites.extend(node::configured_sites(admin.config));
+    sites
+}
+
+fn warn_of_misplaced(policy: &Policy, sites: &Sites) {
+    for keyspace in policy.body().ring(sites).misplaced(policy.definitions(), policy.topology()) {
+        eprintln!("warning: {}", node::misplaced_warning(keyspace));
+    }
 }
 
 fn warn_of_expired(policy: &Policy, now: Micros) {
@@ -252,7 +284,7 @@ fn warn_of_expired(policy: &Policy, now: Micros) {
 }
 
 pub(super) fn warn_of_replaced_keys(current: &Current<'_>) {
-    for (node, _) in current.replaced_keys() {
+    for (node, _) in current.keys.replaced_keys() {
         eprintln!("warning: the policy has an older key of node {}; run `accordd hardened publish`", node.0);
     }
 }
@@ -337,7 +369,11 @@ fn change(
             draft.set_member(NodeId(*node), Member { until: 0, ..member.clone() })?;
         }
         Action::RenewNode { node } => draft.set_member(NodeId(*node), entering.expect("the node enters"))?,
-        Action::Move { from, to } => draft.begin_move(to.map(NodeId).zip(entering), from.map(NodeId))?,
+        Action::Move { keyspace: Some(keyspace), .. } => {
+            draft.follow_definition(keyspace)?;
+            draft.begin_step()?;
+        }
+        Action::Move { from, to, .. } => draft.begin_move(to.map(NodeId).zip(entering), from.map(NodeId))?,
         Action::Publish | Action::Show => {}
     }
     Ok(None)

@@ -1,7 +1,7 @@
-//! Warns of settings that must agree and do not, and of an upgrade that is held.
+//! Warns of settings that must agree and do not, of an upgrade that is held, and of misplaced keyspaces.
 
 use super::query::NodeStatus;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const HOLD: &str = "[cluster] hold_version";
 
@@ -20,6 +20,9 @@ const MUST_AGREE: [(&str, &str); 9] = [
 
 pub(super) fn warnings(nodes: &[NodeStatus]) -> Vec<String> {
     let mut warnings = Vec::from_iter(hold(nodes));
+    for keyspace in BTreeSet::from_iter(nodes.iter().flat_map(|node| &node.misplaced)) {
+        warnings.push(node::misplaced_warning(keyspace));
+    }
     for (key, default) in MUST_AGREE {
         let mut by_value: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
         for node in nodes.iter().filter(|node| !node.settings.is_empty()) {

@@ -6,7 +6,7 @@ use super::sites::{self, Dependence};
 use super::vitals::Vitals;
 use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
 use client_args::Security;
-use cql_server::WAITS_FOR_NODES;
+use cql_server::{CANNOT_CHECK_LOGINS, WAITS_FOR_NODES};
 use node::verdict::{Condition, Level, TAKES_NO_WRITES, not_normal};
 use protocol::ClusterVersion;
 use serde::Serialize;
@@ -98,6 +98,9 @@ pub(super) struct NodeStatus {
     /// The sites that it needs for a quorum. A released node does not tell them.
     #[serde(skip)]
     pub(super) dependences: Option<Vec<Dependence>>,
+    /// The hardened keyspaces whose replicas are not where their definitions say.
+    #[serde(skip)]
+    pub(super) misplaced: Vec<String>,
     /// Its own data centre.
     #[serde(skip)]
     pub(super) data_centre: Option<String>,
@@ -232,7 +235,7 @@ pub(super) async fn query(target: &mut Target, timeout: Duration) -> NodeStatus 
                 Some(client::Error::Server(error)) if error.code == ErrorCode::Unauthorized => {
                     (true, "; the role needs GRANT SELECT ON KEYSPACE accord")
                 }
-                _ => (error.to_string().contains(ROLES_UNCONFIRMED), ""),
+                _ => ([ROLES_UNCONFIRMED, CANNOT_CHECK_LOGINS].iter().any(|why| error.to_string().contains(why)), ""),
             };
             NodeStatus { refused, reason: Some(format!("{error}{advice}")), ..nothing }
         }
@@ -324,6 +327,7 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
             .min(),
         critical: critical_nodes(&samples),
         dependences: sites::dependences(&samples),
+        misplaced: sites::misplaced(&samples),
         data_centre: word(&row, 3)?,
         has_cluster_time: samples
             .iter()

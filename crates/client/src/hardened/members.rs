@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use auth::ClientKey;
-use hardened_client::Survey;
-use protocol::NodeId;
+use hardened_client::{Survey, Verifier};
+use protocol::{Micros, NodeId};
 use quorum_protocol::hardened::{Policy, faults_tolerated};
 use quorum_protocol::message::{Reply, Request};
 use tokio::task::JoinSet;
@@ -31,6 +31,8 @@ pub(super) struct Members {
     options: HardenedOptions,
     /// By address. Only contacts and signed policies add to it.
     links: Mutex<HashMap<String, Arc<Link>>>,
+    /// The shortest time in which each address has answered a request for the policy.
+    round_trips: Mutex<HashMap<String, Duration>>,
 }
 
 /// The addresses of the members that are not revoked.
@@ -40,7 +42,7 @@ pub(super) fn addresses(policy: &Policy) -> Vec<String> {
 
 impl Members {
     pub(super) fn new(options: &HardenedOptions) -> Self {
-        Self { options: options.clone(), links: Mutex::default() }
+        Self { options: options.clone(), links: Mutex::default(), round_trips: Mutex::default() }
     }
 
     /// Sends a request and returns the reply. `limit` includes the time to connect.
@@ -50,6 +52,27 @@ impl Members {
         }
         let asked = Box::pin(async { self.connection(address).await?.relay(request, Some(limit)).await });
         timeout(limit, asked).await.unwrap_or(Err(Error::Timeout { after: limit }))
+    }
+
+    /// Like [`Self::ask`], for a request that the node answers without its peers.
+    async fn ask_for_policy(&self, address: &str, request: &[u8]) -> Result<Vec<u8>, Error> {
+        let began = Instant::now();
+        let reply = self.ask(address, request, POLICY_TIMEOUT).await?;
+        let time = began.elapsed();
+        let mut round_trips = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
+        let shortest = round_trips.entry(address.to_owned()).or_insert(time);
+        *shortest = time.min(*shortest);
+        Ok(reply)
+    }
+
+    /// Tells `verifier` how far away the members are.
+    pub(super) fn report_round_trips(&self, verifier: &mut Verifier) {
+        let round_trips = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
+        for (node, member) in Arc::clone(verifier.policy()).members() {
+            if let Some(time) = round_trips.get(&member.address) {
+                verifier.on_round_trip(*node, Micros(time.as_micros() as u64));
+            }
+        }
     }
 
     fn open_connection(&self, address: &str) -> Option<Connection> {
@@ -80,7 +103,7 @@ impl Members {
         let ask = |node: NodeId, request: Vec<u8>| {
             let members = Arc::clone(self);
             let address = policy.members()[&node].address.clone();
-            async move { (node, members.ask(&address, &request, POLICY_TIMEOUT).await) }
+            async move { (node, members.ask_for_policy(&address, &request).await) }
         };
         let valid = policy.members().iter().filter(|(_, member)| member.until > 0);
         let mut asked: JoinSet<_> = valid.map(|(node, _)| ask(*node, survey.request().to_vec())).collect();
@@ -91,6 +114,31 @@ impl Members {
                 asked.spawn(ask(node, further));
             }
         }
+    }
+
+    /// The newest policy after `known` that its members have, or the members of a later one. All those members may have
+    /// left since, so the `contacts` are asked if none answers, or if the client `is_stuck`.
+    pub(super) async fn follow(
+        self: &Arc<Self>,
+        known: &Policy,
+        (contacts, is_stuck): (&[String], bool),
+        key: &ClientKey,
+    ) -> Option<Policy> {
+        let mut asked = addresses(known);
+        let found = self.newest_policy(asked.clone(), key, known.epoch()).await;
+        let needs_contacts = is_stuck || found.is_err();
+        let mut newest = found.ok().flatten();
+        if newest.is_none() && needs_contacts {
+            let others = contacts.iter().filter(|contact| !asked.contains(contact));
+            newest = self.newest_policy(others.cloned().collect(), key, known.epoch()).await.ok().flatten();
+        }
+        // Each round needs a further signed policy, so this ends.
+        while let Some(policy) = newest.as_ref().filter(|policy| addresses(policy) != asked) {
+            asked = addresses(policy);
+            let later = self.newest_policy(asked.clone(), key, policy.epoch()).await.ok().flatten();
+            newest = later.or(newest);
+        }
+        newest
     }
 
     /// The newest valid policy above `epoch` that these nodes have. Fails only if none gives a valid reply.
@@ -105,7 +153,7 @@ impl Members {
         let mut needed = addresses.len() - faults_tolerated(addresses.len());
         let ask = |address: String| {
             let (members, request) = (Arc::clone(self), request.clone());
-            async move { members.ask(&address, &request, POLICY_TIMEOUT).await }
+            async move { members.ask_for_policy(&address, &request).await }
         };
         let mut asked: JoinSet<_> = addresses.into_iter().map(ask).collect();
         let mut newest = Err(Error::Options { reason: "at least one contact point is needed".to_owned() });

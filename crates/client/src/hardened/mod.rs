@@ -84,6 +84,7 @@ pub struct Hardened {
 struct Inner {
     options: HardenedOptions,
     key: ClientKey,
+    contacts: Vec<String>,
     /// A random id, which keeps apart the list elements that two clients add in the same microsecond.
     origin: NodeId,
     verifier: Mutex<Verifier>,
@@ -122,15 +123,17 @@ impl Hardened {
         let first = members.newest_policy(contacts.to_vec(), &key, 0).await?;
         let first =
             first.ok_or_else(|| Error::Key { reason: "no node has a policy for hardened tables".to_owned() })?;
-        let newer = members.newest_policy(members::addresses(&first), &key, first.epoch()).await.ok().flatten();
+        let newer = members.follow(&first, (&[], false), &key).await;
         let verifier = Verifier::new(&key, Arc::new(newer.unwrap_or(first)));
-        let verifier = Mutex::new(verifier.map_err(|reason| Error::Key { reason: reason.to_owned() })?);
+        let mut verifier = verifier.map_err(|reason| Error::Key { reason: reason.to_owned() })?;
+        members.report_round_trips(&mut verifier);
         let random = RandomPool::default();
         let inner = Inner {
             options,
             key,
+            contacts: contacts.to_vec(),
             origin: NodeId(u128::from_be_bytes(random.next()?) as u32),
-            verifier,
+            verifier: Mutex::new(verifier),
             members,
             refreshed: started.into(),
             surveyed: tokio::sync::Mutex::default(),
@@ -208,7 +211,7 @@ impl Hardened {
 
     /// Asks the members for a newer policy.
     pub async fn refresh(&self) {
-        self.refresh_if_older(Duration::ZERO).await;
+        self.refresh_if_older(Duration::ZERO, false).await;
     }
 
     /// The current counters of this client and its clones.
@@ -225,17 +228,30 @@ impl Hardened {
         }
     }
 
+    /// Refreshes the policy after requests have failed, unless that was done within `age`.
+    async fn recover(&self, age: Duration) {
+        self.refresh_if_older(age, true).await;
+    }
+
+    /// Whether a refresh brings a policy above `epoch`, which may allow what that one has refused.
+    async fn has_policy_above(&self, epoch: u64) -> bool {
+        Box::pin(self.recover(Duration::ZERO)).await;
+        self.policy().epoch() > epoch
+    }
+
     /// Concurrent callers share one refresh.
-    async fn refresh_if_older(&self, age: Duration) {
+    async fn refresh_if_older(&self, age: Duration, is_stuck: bool) {
+        let Inner { members, contacts, key, refreshed, .. } = &*self.inner;
         let asked = Instant::now();
-        let mut refreshed = self.inner.refreshed.lock().await;
+        let mut refreshed = refreshed.lock().await;
         if *refreshed + age > asked {
             return;
         }
-        let (began, policy) = (Instant::now(), self.policy());
-        let newer =
-            self.inner.members.newest_policy(members::addresses(&policy), &self.inner.key, policy.epoch()).await;
-        newer.into_iter().flatten().for_each(|policy| self.verifier().update(Arc::new(policy)));
+        let began = Instant::now();
+        if let Some(newer) = members.follow(&self.policy(), (contacts, is_stuck), key).await {
+            self.verifier().update(Arc::new(newer));
+        }
+        members.report_round_trips(&mut self.verifier());
         *refreshed = began;
     }
 

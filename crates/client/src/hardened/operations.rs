@@ -218,20 +218,28 @@ impl Live {
     async fn drive(&self, start: impl Fn(&mut Verifier, Now) -> Result<Operation, Refusal>) -> Result<Progress, Error> {
         let (client, mut pause) = (&self.client, PAUSE_MIN);
         loop {
-            let started = start(&mut client.verifier(), client.now());
+            let (started, epoch) = {
+                let mut verifier = client.verifier();
+                (start(&mut verifier, client.now()), verifier.policy().epoch())
+            };
             let mut operation = match started {
                 Ok(operation) => operation,
+                // The identities in the policy of an idle client may have expired, and have been renewed.
+                Err(_) if client.has_policy_above(epoch).await => continue,
                 Err(refusal) => return Ok(Progress::Refused(refusal)),
             };
             loop {
                 let left = self.deadline.saturating_duration_since(Instant::now());
                 if left.is_zero() {
+                    // If the members' addresses lead nowhere, no statement lasts until its first pause.
+                    let client = client.clone();
+                    tokio::spawn(async move { client.recover(PAUSE_MAX).await });
                     return Err(Error::Unverified { reason: operation.describe() });
                 }
                 match self.attempt(&mut operation, left.min(ATTEMPT_TIMEOUT)).await {
                     Progress::Continue => {}
                     Progress::Pause => {
-                        Box::pin(client.refresh_if_older(pause - PAUSE_MIN)).await;
+                        Box::pin(client.refresh_if_older(pause - PAUSE_MIN, pause > PAUSE_MIN)).await;
                         if operation.is_outdated(&client.policy()) {
                             break;
                         }
@@ -290,10 +298,11 @@ impl Hardened {
         let address = policy.members().get(&attempt.proxy).map_or("", |member| &member.address);
         let began = Instant::now();
         let reply = inner.members.ask(address, &attempt.request, limit).await?;
+        let latest = began.elapsed().as_micros() as u64;
         let average = inner.latency.load(Relaxed);
-        inner
-            .latency
-            .store(average - average / LATENCY_WEIGHT + began.elapsed().as_micros() as u64 / LATENCY_WEIGHT, Relaxed);
+        // From zero, the average would take several replies from another region to stop calling them slow.
+        let average = if average == 0 { latest } else { average };
+        inner.latency.store(average - average / LATENCY_WEIGHT + latest / LATENCY_WEIGHT, Relaxed);
         Ok(reply)
     }
 }

@@ -82,10 +82,15 @@ impl Hardened {
             let nonce = self.inner.random.next()?;
             let now = self.now();
             // One lock, so that both see the same policy.
-            let (shard, mut listing) = {
+            let (shard, listing, epoch) = {
                 let mut verifier = self.verifier();
                 let Some(list) = range.next(verifier.policy()).map_err(definite)? else { return Ok(()) };
-                (list.range, verifier.list(now, list, nonce).map_err(definite)?)
+                (list.range, verifier.list(now, list, nonce), verifier.policy().epoch())
+            };
+            let mut listing = match listing {
+                Ok(listing) => listing,
+                Err(_) if self.has_policy_above(epoch).await => continue,
+                Err(refusal) => return Err(definite(refusal)),
             };
             let left = deadline.saturating_duration_since(Instant::now());
             self.ask_replicas(&mut listing, left.min(REPLY_TIMEOUT)).await;
@@ -99,7 +104,7 @@ impl Hardened {
             } else if Instant::now() + pause >= deadline {
                 return Err(Error::Unverified { reason: listing.describe() });
             } else {
-                Box::pin(self.refresh_if_older(pause - PAUSE_MIN)).await;
+                Box::pin(self.refresh_if_older(pause - PAUSE_MIN, pause > PAUSE_MIN)).await;
                 sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
             }

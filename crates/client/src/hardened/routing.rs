@@ -170,10 +170,15 @@ impl Hardened {
             if let Some(newest) = survey.newest() {
                 self.verifier().update(Arc::clone(newest));
             }
+            self.inner.members.report_round_trips(&mut self.verifier());
             outcome = survey.check_current();
             if outcome.is_ok() {
                 self.clock().check((asked, self.local_now()), survey.time());
                 return outcome;
+            }
+            if survey.time().is_none() && self.policy().members() == known.members() {
+                // Most members are silent, and may have left.
+                self.recover(POLICY_AGE_MAX).await;
             }
             if self.policy().members() == known.members() {
                 break;

@@ -68,7 +68,14 @@ impl HardenedStatement {
     pub async fn execute(&self, binds: Binds<'_>, options: &RequestOptions, page: Page<'_>) -> Result<Response, Error> {
         check_no_transaction(options)?;
         self.client.check_clock().await;
-        let mut plan = self.plan()?;
+        let mut plan = match self.plan() {
+            Ok(plan) => plan,
+            // The table may have been dropped, and created again.
+            Err(_) => {
+                Box::pin(self.client.refresh()).await;
+                self.plan()?
+            }
+        };
         let source = Source::live(&self.client, options.timeout);
         let partitions = Partitions::live(&self.client, options.timeout, None);
         loop {

@@ -1,7 +1,7 @@
 //! Gives a new keyspace its replication group, and executes ALTER KEYSPACE.
 
 use super::{Change, ChangeKind, Ddl, invalid};
-use crate::{Layout, Replication, Schema};
+use crate::{Electorate, Layout, Replication, Schema};
 use cql_value::error::{At, Error};
 use protocol::GROUP_MAX;
 use std::collections::BTreeSet;
@@ -31,6 +31,17 @@ impl Ddl {
                 Some("replication in several data centres")
             }
             _ => None,
+        }
+    }
+
+    /// Whether the statement has a `fast_path` other than the default.
+    pub(super) fn sets_fast_path(&self) -> bool {
+        match self {
+            Self::CreateKeyspace { replication, .. } => replication.electorate() != Electorate::default(),
+            Self::AlterKeyspace { electorate, .. } => {
+                electorate.as_ref().is_some_and(|of| *of != Electorate::default())
+            }
+            _ => false,
         }
     }
 

@@ -79,8 +79,8 @@ impl Ddl {
 
     /// Validates the statement for the schema of hardened tables, and applies it.
     pub fn apply_signed(&self, schema: &Schema) -> Result<Schema, Error> {
-        if let Some(feature) = self.v2_keyspace_feature() {
-            return Err(invalid(format!("{feature} is not supported for hardened tables")));
+        if self.sets_fast_path() {
+            return Err(invalid("fast_path is not supported for hardened tables".to_owned()));
         }
         if matches!(self, Self::CreateIndex { .. }) {
             return Err(invalid(
@@ -101,7 +101,19 @@ impl Ddl {
             ));
         }
         self.validate_v2(schema)?;
-        super::apply_ddl(schema, &self.with_v2_order()).map(|(schema, _)| schema)
+        let (mut next, _) = super::apply_ddl(schema, &self.with_v2_order())?;
+        if let Self::AlterKeyspace { name, .. } = self
+            && let Some((old, new)) = schema.keyspaces.get(name).zip(next.keyspaces.get_mut(name))
+        {
+            let factor = old.replication.factor;
+            if new.replication.factor != factor {
+                return Err(invalid(format!(
+                    "hardened keyspace {name} has {factor} replicas in all, and only their data centres can change"
+                )));
+            }
+            new.replication.layout.clone_from(&old.replication.layout);
+        }
+        Ok(next)
     }
 
     /// A CREATE of an existing object is not validated, so an application that replays its schema at startup keeps

@@ -87,6 +87,13 @@ pub(crate) async fn keep(server: Rc<Server>, access: Arc<Access>) {
 }
 
 async fn renew(server: &Server, access: &Access, admin: &mut AdminSetup) -> Result<(), Error> {
+    if !server.backend().stores_roles() {
+        if access.roles.catalog().version() == 0 {
+            access.install(Catalog::default().with_admin(admin.hash(access).await?));
+        }
+        access.roles.confirm(Instant::now());
+        return Ok(());
+    }
     crate::version1::check_logins(server.backend())?;
     let mut read_at = read(server, access).await?;
     if admin.must_reset || access.roles.catalog().version() == 0 {
@@ -120,13 +127,18 @@ struct AdminSetup {
 }
 
 impl AdminSetup {
-    async fn run(&mut self, server: &Server, access: &Access) -> Result<(), Error> {
+    async fn hash(&mut self, access: &Access) -> Result<Secret, Error> {
         let hash = match (&self.hash, &access.settings.admin_password) {
             (Some(hash), _) => hash.clone(),
             (None, Some(password)) => access.authenticator.hash(password.clone()).await.map_err(Error::Overloaded)?,
             (None, None) => return Err(Error::Invalid("no role exists: set [auth] superuser_password_file".into())),
         };
         self.hash = Some(hash.clone());
+        Ok(hash)
+    }
+
+    async fn run(&mut self, server: &Server, access: &Access) -> Result<(), Error> {
+        let hash = self.hash(access).await?;
         let (command, verb) =
             if self.must_reset { (Command::ResetAdmin(hash), "ALTER") } else { (Command::CreateAdmin(hash), "CREATE") };
         // A rejection means that another node created the role first.

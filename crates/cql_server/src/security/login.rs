@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::server::Server;
 use access::{Access, Event, Lapse, LoginError, Record, User};
-use cql_txn::roles::Actor;
+use cql_txn::roles::{ADMIN, Actor};
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -12,6 +12,9 @@ use std::sync::Arc;
 
 /// Drivers choose their login method by this name.
 pub(crate) const AUTHENTICATOR: &str = "org.apache.cassandra.auth.PasswordAuthenticator";
+
+/// Begins the refusal of a login by a node that does not run Accord.
+pub const CANNOT_CHECK_LOGINS: &str = "this node serves only hardened tables and cannot check logins";
 
 /// A login whose password is being checked.
 pub(crate) type PendingLogin = Pin<Box<dyn Future<Output = Result<User, Error>>>>;
@@ -49,6 +52,12 @@ async fn check(
     client: IpAddr,
     (name, password): (&str, &[u8]),
 ) -> Result<User, Error> {
+    if !server.backend().stores_roles() && name != ADMIN {
+        // A driver then tries another node.
+        return Err(Error::Overloaded(format!(
+            "{CANNOT_CHECK_LOGINS} except as {ADMIN}; use a client key or another node"
+        )));
+    }
     server.renewals().await_lease(access).await;
     if !access.roles.is_usable() {
         return Err(server.renewals().expired());

@@ -3,7 +3,7 @@
 use super::{Session, Step};
 use crate::envelope::{Prefix, VERSION_MAX, VERSION_MIN, opcode};
 use crate::error::Error;
-use crate::security::login::{self, AUTHENTICATOR, PendingLogin};
+use crate::security::login::{self, AUTHENTICATOR, CANNOT_CHECK_LOGINS, PendingLogin};
 use crate::system::CQL_VERSION;
 use crate::wire::Put;
 use cql_wire::compression::Compression;
@@ -62,9 +62,9 @@ impl Session {
         self.throws_on_overload = option("THROW_ON_OVERLOAD").is_some_and(|value| matches!(value, "1" | "true"));
         let is_keyed = option(KEYED_OPTION).is_some();
         if self.server.config().takes_only_keys && !is_keyed {
-            let text =
-                "this node serves only hardened tables and cannot check logins; use a client key or another node";
-            return Err(Error::Overloaded(text.into()));
+            return Err(Error::Overloaded(format!(
+                "{CANNOT_CHECK_LOGINS}; its log says why; use a client key or another node"
+            )));
         }
         if self.server.security().access.is_some() && !is_keyed {
             self.stage = Stage::AwaitingCredentials;

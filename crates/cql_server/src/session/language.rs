@@ -71,7 +71,9 @@ impl Session {
         let version = || self.server.backend().cluster_version();
         let nodes = || self.server.backend().nodes();
         let allows_missing = self.server.config().allows_missing_replicas;
-        let fitted = fit_replication(prepared, schema, allows_missing, version, nodes)?;
+        // A gateway lists only itself as a node.
+        let is_gateway = self.server.config().is_gateway;
+        let fitted = if is_gateway { None } else { fit_replication(prepared, schema, allows_missing, version, nodes)? };
         let prepared = fitted.as_ref().map_or(prepared, |fitted| &fitted.prepared);
         let execution = Execution {
             statement,
@@ -211,7 +213,7 @@ impl Session {
 
     /// Lets DDL through a gateway succeed if it changes nothing, as in an application that replays its schema at startup.
     fn confirm_ddl(&self, execution: &Execution<'_, '_>, ddl: &Ddl) -> Result<(), Error> {
-        if ddl.apply_signed(execution.schema)?.version != execution.schema.version {
+        if ddl.apply_signed(execution.schema)?.keyspaces != execution.schema.keyspaces {
             // As a missing object, it is tried again with the newest policy.
             return Err(Error::Missing("run this statement with `accordd hardened ddl`, which signs it".into()));
         }

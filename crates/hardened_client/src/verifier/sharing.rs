@@ -80,8 +80,8 @@ impl Verifier {
     fn route(&mut self, now: Now, key: &mut Key) -> Option<Route> {
         let rules = self.policy.rules(key.table)?;
         let quorum = rules.quorum();
-        key.routing.group = rules.replicas;
-        let replicas = self.policy.replicas(key, now.wall);
+        key.routing.group = rules.group;
+        let replicas = self.proxies(now, key);
         if replicas.len() < quorum {
             return None;
         }

@@ -9,7 +9,6 @@ use cql_server::{Answer, NewTxn};
 use cql_txn::Schema;
 use cql_txn::roles::Catalog;
 use protocol::{ClusterVersion, Entry, Hlc, Key};
-use quorum::hardened::Auditor;
 use tokio::sync::oneshot;
 use tracing::info;
 
@@ -51,15 +50,7 @@ pub(super) async fn load(
     entries: Vec<(Key, Entry)>,
 ) -> Result<(), String> {
     if stage == Stage::Hardened {
-        let policy = backups.quorum.policy().await?.ok_or("the node has no policy")?;
-        let now = backups.view.time.calendar().wall;
-        let verified = off_thread(move || {
-            let mut auditor = Auditor::new(policy);
-            let is_valid =
-                |(key, (name, value)): &(Key, Entry)| auditor.valid(now, key, name, value).as_ref() == Some(value);
-            if entries.iter().all(is_valid) { Ok(entries) } else { Err("a write has no valid signature".to_owned()) }
-        });
-        return backups.quorum.load(verified.await?).await;
+        return super::hardened::load(&backups.quorum, entries).await;
     }
     let cluster = backups.view.cluster.load_full();
     let schema = backups.schema.current();

@@ -3,12 +3,15 @@
 
 mod batches;
 mod changes;
+mod hardened;
+mod intake;
 mod large_replies;
 mod load;
 mod pins;
 pub(crate) mod reports;
 mod stopped;
 
+pub(crate) use hardened::HardenedBackups;
 pub(crate) use pins::Pins;
 pub use stopped::StoppedNode;
 
@@ -21,18 +24,16 @@ use crate::schema::board::SchemaBoard;
 use crate::topology::{Files, RowMover, TopologyService};
 use crate::workers::Worker;
 use backup::serve::without_hindrance;
-use backup::wire::{Description, PREFIX, Refusal, Reply, Request, page_message};
+use backup::wire::{Description, Reply, Request};
 use backup::{Groups, Stage};
 use cql_server::Caller;
+use intake::Terms;
 use protocol::message::FetchEntries;
-use protocol::{Bytes, ClusterVersion, Hlc};
+use protocol::{ClusterVersion, Hlc};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::task::{spawn_blocking, spawn_local};
-
-/// The most requests that a node serves at once. Each holds a page or a batch in memory.
-const REQUESTS_MAX: usize = 16;
 
 const STOPPING: &str = "the node is stopping";
 const MALFORMED: &str = "the request is malformed, or from another version of accordd";
@@ -60,87 +61,18 @@ pub(crate) fn relay(
     answer: impl FnOnce(Vec<u8>) + 'static,
 ) {
     spawn_local(async move {
-        let reply = match &backups {
-            None => Err(STOPPING.to_owned()),
-            Some(backups) if !caller.is_operator => {
-                backups.view.security.audit_operation(&caller, "backup", Some(Refusal::NotSuperuser.text()));
-                Err(Refusal::NotSuperuser.to_string())
-            }
-            Some(backups) => admit(backups, request, &caller).await,
-        };
-        let encoded = off_thread(move || Ok(cluster::encode(&[], &reply))).await.unwrap_or_default();
-        match backups
-            .filter(|backups| large_replies::is_too_large(&encoded, backups.view.config.client_port.output_max))
-        {
-            Some(backups) => answer(cluster::encode(&[], &first_piece(&backups, caller.connection, encoded).await)),
-            None => answer(encoded),
-        }
+        let Some(backups) = backups else { return answer(cluster::encode(&[], &Err::<Reply, _>(STOPPING))) };
+        let view = &backups.view;
+        let version = *view.cluster_version.borrow();
+        let terms = Terms { security: &view.security, version, output_max: view.config.client_port.output_max };
+        let serve = async |request, supported| serve(&backups, request, supported).await;
+        answer(backups.pins.intake.answer(terms, request, &caller, serve).await);
     });
-}
-
-/// Begins to send an encoded answer in pieces.
-async fn first_piece(backups: &Backups, connection: u64, encoded: Vec<u8>) -> Result<Reply, String> {
-    if *backups.view.cluster_version.borrow() < ClusterVersion::V4 {
-        return Err("a row exceeds 64 MiB or [client_port] output_max, which needs cluster version 4".to_owned());
-    }
-    let pieces = off_thread(move || Ok(backup::pieces::split(&encoded).collect())).await?;
-    backups.pins.large_replies.begin(connection, pieces)
 }
 
 /// Runs work that would hold up the node's thread.
 async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
     spawn_blocking(work).await.unwrap_or_else(|_| Err(STOPPING.to_owned()))
-}
-
-async fn admit(backups: &Rc<Backups>, request: Vec<u8>, caller: &Caller) -> Result<Reply, String> {
-    let serving = Rc::clone(&backups.pins.serving);
-    if Rc::strong_count(&serving) > REQUESTS_MAX + 1 {
-        return Err(format!("the node serves at most {REQUESTS_MAX} backup requests at once"));
-    }
-    if *backups.view.cluster_version.borrow() < ClusterVersion::V2 {
-        return Err("backups need cluster version 2; start or upgrade all nodes first".to_owned());
-    }
-    let mut request = decode(request).await?;
-    if let Request::Piece(piece) = &request {
-        let whole = backups.pins.assembly.borrow_mut().add(piece)?;
-        let Some(whole) = whole else { return Ok(Reply::Done) };
-        request = decode(whole).await?;
-    }
-    if request == Request::NextPiece {
-        return backups.pins.large_replies.next(caller.connection);
-    }
-    let operation = operation_of(&request);
-    let driver_name = caller.driver_name();
-    let supported = backups.pins.commands.borrow_mut().observe(caller.connection, driver_name.as_deref(), &request);
-    let reply = serve(backups, request, supported)
-        .await
-        .and_then(|reply| backup::older_commands::if_readable(reply, supported));
-    if let Some(operation) = operation {
-        backups.view.security.audit_operation(caller, &operation, reply.as_ref().err().map(String::as_str));
-    }
-    reply
-}
-
-/// The entry in the audit log, if the request begins a step of a backup or a restore.
-fn operation_of(request: &Request) -> Option<String> {
-    match request {
-        Request::Pin(id) | Request::PinWithout(id, _) => Some(format!("backup {id}: snapshot")),
-        Request::Page(id, stage, fetch) | Request::QuorumPage(id, stage, fetch) if fetch.from.is_none() => {
-            Some(format!("backup {id}: read {stage:?} tables"))
-        }
-        Request::SignedPage(id, fetch, _) if fetch.from.is_none() => Some(format!("backup {id}: read Hardened tables")),
-        Request::Mark(mark) => Some(format!("restore {}: {} parts loaded", mark.backup, mark.parts)),
-        Request::Capture(true) => Some("continuous backup: start".to_owned()),
-        Request::Capture(false) => Some("continuous backup: stop".to_owned()),
-        Request::Retire(id) => Some(format!("continuous backup: retire {id}")),
-        Request::Install { .. } => Some("restore: replace the schema".to_owned()),
-        _ => None,
-    }
-}
-
-async fn decode(request: Vec<u8>) -> Result<Request, String> {
-    off_thread(move || request.strip_prefix(&PREFIX).and_then(cluster::decode).ok_or_else(|| MALFORMED.to_owned()))
-        .await
 }
 
 /// `supported` is the newest cluster version that the command knows.
@@ -174,7 +106,12 @@ async fn serve(backups: &Rc<Backups>, request: Request, supported: ClusterVersio
             off_thread(move || pager().map(Reply::Page).map_err(|error| error.to_string())).await
         }
         Request::Complete(id, write) => batches::complete(backups, id, &write).await.map(done),
-        Request::SignedPage(_, fetch, nonce) => signed_page(backups, fetch, nonce).await,
+        Request::SignedPage(_, fetch, nonce) => {
+            hardened::signed_page(&backups.quorum, backups.view.config.cluster_id(), fetch, nonce).await
+        }
+        Request::DescribeHardenedOnly => {
+            Err("the node runs Accord, but --config has [quorum] hardened_only".to_owned())
+        }
         Request::Mark(mark) => load::mark(backups, mark).await.map(done),
         Request::Advance(id, point) => load::advance(backups, id, point).await.map(done),
         Request::Load(id, placement, stage, entries) => {
@@ -206,20 +143,6 @@ async fn identity(backups: &Backups) -> Result<Reply, String> {
         backups.topology.change(cluster::Change::Identify(Hlc(backups.view.time.now().wall.0))).await?;
     }
     known().map(Reply::Identity).ok_or_else(|| "the node does not know the cluster's identity yet".to_owned())
-}
-
-async fn signed_page(backups: &Backups, fetch: FetchEntries, nonce: Bytes) -> Result<Reply, String> {
-    let view = &backups.view;
-    let secrets = backups.quorum.secrets().await.ok_or("the node has no keys")?;
-    let cluster = view.config.cluster_id();
-    let node = view.node;
-    let pager = live_pager(backups, Stage::Hardened, fetch.clone()).await?;
-    off_thread(move || {
-        let page = pager().map_err(|error| error.to_string())?;
-        let signature = secrets.sign(&page_message(&cluster.0, node, (&fetch, &nonce), &page));
-        Ok(Reply::SignedPage(page, Bytes::copy_of(&signature)))
-    })
-    .await
 }
 
 async fn describe(backups: &Backups, supported: ClusterVersion) -> Result<Description, String> {

@@ -43,13 +43,9 @@ struct Pin {
 #[derive(Default)]
 pub(crate) struct Pins {
     pins: RefCell<BTreeMap<BackupId, Pin>>,
-    /// Each request in progress holds a clone.
-    pub(super) serving: Rc<()>,
-    pub(super) commands: RefCell<backup::older_commands::Commands>,
-    pub(super) assembly: RefCell<backup::pieces::Assemblies>,
+    pub(super) intake: super::intake::Intake,
     /// Held while a restore replaces the file with the mark.
     pub(super) marking: tokio::sync::Mutex<()>,
-    pub(super) large_replies: super::large_replies::LargeReplies,
 }
 
 impl Pins {

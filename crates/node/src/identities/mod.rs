@@ -4,7 +4,6 @@
 //! loses it gets them from its peers again.
 
 mod expiry;
-pub mod wire;
 
 pub use expiry::{Expiries, NOTICE_SECONDS};
 
@@ -12,11 +11,11 @@ use crate::lock::lock;
 use auth::{Identity, PublicKeys};
 use protocol::{Bytes, ClusterVersion, NodeId, NodeSet};
 use quorum::hardened::Policy;
+use quorum::hardened::identity_report::{PREFIX, Reply, Report};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 use transport::Endpoint;
-use wire::{PREFIX, Reply, Report};
 
 pub(crate) const FILE: &str = "identities";
 

@@ -54,7 +54,7 @@ pub(crate) fn facts(sources: &Sources) -> Facts {
 }
 
 /// The facts of a node that serves only hardened tables.
-pub(crate) fn hardened_only_facts(HardenedSources { service, detection, trouble }: &HardenedSources) -> Facts {
+pub(crate) fn hardened_only_facts(HardenedSources { service, detection, trouble, .. }: &HardenedSources) -> Facts {
     let mut facts = Facts { node: service.id, fatal: trouble.clone(), ..Facts::default() };
     facts.hang = detection.refusal().map(|(_, why)| why);
     facts.findings = detection.detector().findings();
@@ -62,6 +62,8 @@ pub(crate) fn hardened_only_facts(HardenedSources { service, detection, trouble 
     let members = service.policy_members();
     facts.down = members.iter().filter(|node| !service.reaches(*node) || lost.contains(*node)).collect();
     add_quorum_tables(&mut facts, service);
+    let uncounted = [&facts.hung(), &facts.revoked, &facts.expired, &facts.with_other_key];
+    facts.unable = uncounted.into_iter().fold(facts.down.clone(), |all, nodes| all.union(nodes));
     facts
 }
 
@@ -148,8 +150,7 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     facts.with_other_key = service.identities.differing_from(&policy).without(&invalid);
     facts.hardened_move = policy.moving().map(|moving| moving.since);
     facts.frozen_clients = policy.frozen_clients().map(str::to_owned).collect();
-    let groups =
-        distinct(policy.definitions().tables().filter_map(|(_, table)| Some(policy.rules(table.id)?.replicas)));
+    let groups = distinct(policy.definitions().tables().filter_map(|(_, table)| Some(policy.rules(table.id)?.group)));
     // A member that serves only hardened tables is down for Accord, but has no finding.
     let silent = facts.findings.iter().map(|finding| finding.node).filter(|node| facts.down.contains(*node));
     let unable = facts.hung().union(&silent.collect()).union(&facts.with_other_key);

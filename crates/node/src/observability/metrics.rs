@@ -72,7 +72,11 @@ fn add_health(list: &mut List, snapshot: &Snapshot) {
     list.gauge("accordd_required_cluster_version", sources.admission.required_version() as u64, help);
     let facts = snapshot.facts();
     add_verdict(list, &facts);
-    super::sites::add_sites(list, sources, &facts);
+    let cluster = sources.view.cluster.load_full();
+    let schema = sources.schema.current();
+    let policy = sources.quorum.status().policy;
+    let contents = super::sites::Contents { cluster: &cluster, schema: Some(&schema), policy: policy.as_deref() };
+    super::sites::add_sites(list, contents, &facts.unable);
     add_capture(list, &facts);
     list.gauge("accordd_gc_watermark_age_microseconds", facts.gc_age.0, "age of this node's lowest GC watermark");
     let help = "time since a move last made progress, or 0 if no data has to move";

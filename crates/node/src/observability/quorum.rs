@@ -3,11 +3,13 @@
 use super::exposition::{Kind, List};
 use super::facts::hardened_only_facts;
 use super::metrics::{add_process, add_verdict};
+use super::sites::{Contents, add_sites};
 use super::tables::{big, text};
 use crate::health::verdict::Verdict;
 use crate::lock::lock;
 use crate::peers::detection::Detection;
 use crate::quorum_service::QuorumService;
+use cluster::Cluster;
 use cql_server::VirtualRow;
 use quorum::Culprit;
 use std::fmt::Display;
@@ -18,6 +20,8 @@ use std::rc::Rc;
 pub(crate) struct HardenedSources {
     pub(crate) service: Rc<QuorumService>,
     pub(crate) detection: Rc<Detection>,
+    /// The nodes of its configuration.
+    pub(crate) cluster: Rc<Cluster>,
     /// Why the node does not serve transactions, unless it was configured so.
     pub(crate) trouble: Option<String>,
 }
@@ -35,7 +39,14 @@ pub(crate) fn health_rows(sources: &HardenedSources) -> Vec<VirtualRow> {
 /// All samples of such a node.
 pub(crate) fn samples(sources: &HardenedSources) -> List {
     let mut list = List::new();
-    add_verdict(&mut list, &hardened_only_facts(sources));
+    let facts = hardened_only_facts(sources);
+    add_verdict(&mut list, &facts);
+    let policy = sources.service.status().policy;
+    add_sites(
+        &mut list,
+        Contents { cluster: &sources.cluster, schema: None, policy: policy.as_deref() },
+        &facts.unable,
+    );
     add_process(&mut list);
     super::vitals::add_disk_space(&mut list, &sources.service.data_dir);
     add_samples(&mut list, &sources.service);

@@ -1,12 +1,13 @@
 //! Finds the data centres and racks whose loss would stop writes to a keyspace.
 
 use super::exposition::{Kind, List};
-use super::sources::Sources;
-use crate::health::verdict::{Facts, Tolerance};
+use crate::health::verdict::Tolerance;
+use crate::sites::sites_in;
 use cluster::{Cluster, Register};
+use cql_txn::Schema;
 use protocol::quorum::slow_quorum;
 use protocol::{NodeId, NodeSet, Topology};
-use quorum::hardened::quorum_size;
+use quorum::hardened::{Policy, quorum_size};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands for the metadata, the schema and the roles, as in Cassandra.
@@ -39,26 +40,37 @@ fn is_stopped(topology: &Topology, group: u8, quorum: fn(usize) -> usize, counts
     tolerance.is_stopped
 }
 
+/// What a node stores.
+#[derive(Clone, Copy)]
+pub(super) struct Contents<'a> {
+    pub(super) cluster: &'a Cluster,
+    /// `None` on a node that serves only hardened tables.
+    pub(super) schema: Option<&'a Schema>,
+    pub(super) policy: Option<&'a Policy>,
+}
+
 /// The keyspaces that have a quorum without the `unable` nodes, and none without the `lost` ones too.
-fn stopped_keyspaces(sources: &Sources, cluster: &Cluster, unable: &NodeSet, lost: &NodeSet) -> BTreeSet<String> {
+fn stopped_keyspaces(contents: Contents<'_>, unable: &NodeSet, lost: &NodeSet) -> BTreeSet<String> {
+    let Contents { cluster, schema, policy } = contents;
     let both = unable.union(lost);
     let would_stop = |topology: &Topology, group, quorum| {
         is_stopped(topology, group, quorum, |node| !both.contains(node))
             && !is_stopped(topology, group, quorum, |node| !unable.contains(node))
     };
     let mut stopped = BTreeSet::new();
+    if let Some(policy) = policy {
+        for (keyspace, table) in policy.definitions().tables() {
+            if would_stop(policy.topology(), keyspace.group_of(table), quorum_size) {
+                stopped.insert(keyspace.name.clone());
+            }
+        }
+    }
+    let Some(schema) = schema else { return stopped };
     let mut by_group = BTreeMap::new();
-    for keyspace in sources.schema.current().keyspaces.values() {
+    for keyspace in schema.keyspaces.values() {
         let group = keyspace.replication.group();
         if *by_group.entry(group).or_insert_with(|| would_stop(&cluster.topology, group, slow_quorum)) {
             stopped.insert(keyspace.name.clone());
-        }
-    }
-    if let Some(policy) = sources.quorum.status().policy {
-        for (keyspace, table) in policy.definitions().tables() {
-            if policy.rules(table.id).is_some_and(|rules| would_stop(policy.topology(), rules.replicas, quorum_size)) {
-                stopped.insert(keyspace.name.clone());
-            }
         }
     }
     let groups = cluster.topology.voting_groups(cluster.epoch(), &[Register::Schema.key(cluster.metadata.group)]);
@@ -69,16 +81,22 @@ fn stopped_keyspaces(sources: &Sources, cluster: &Cluster, unable: &NodeSet, los
     stopped
 }
 
-pub(super) fn add_sites(list: &mut List, sources: &Sources, facts: &Facts) {
-    let cluster = sources.view.cluster.load();
-    let sites = sites(&cluster);
+pub(super) fn add_sites(list: &mut List, contents: Contents<'_>, unable: &NodeSet) {
+    let sites = sites(contents.cluster);
     list.gauge("accordd_sites", sites.len() as u64, "data centres and racks that could be lost singly");
     for (kind, name, nodes) in sites {
-        for keyspace in stopped_keyspaces(sources, &cluster, &facts.unable, &nodes) {
+        for keyspace in stopped_keyspaces(contents, unable, &nodes) {
             let help =
                 "1 for each site whose loss would stop writes to a keyspace; system_auth stands for logins and DDL";
             let labels: [(_, &dyn std::fmt::Display); 3] = [("keyspace", &keyspace), ("kind", &kind), ("site", &name)];
             list.add(Kind::Gauge, "accordd_critical_site", &labels, 1, help);
         }
+    }
+    let Some(policy) = contents.policy else { return };
+    let mut sites = sites_in(&contents.cluster.metadata);
+    sites.extend(policy.body().placement.sites.clone());
+    for keyspace in policy.body().ring(&sites).misplaced(policy.definitions(), policy.topology()) {
+        let help = "1 for each hardened keyspace whose replicas do not follow its data centres and racks";
+        list.add(Kind::Gauge, "accordd_hardened_misplaced", &[("keyspace", &keyspace)], 1, help);
     }
 }

@@ -39,7 +39,7 @@ pub(crate) use start::QuorumWorker;
 
 use crate::Error;
 use crate::clock::Clock;
-use crate::identities::{self, Identities};
+use crate::identities::Identities;
 use crate::links::Links;
 use crate::setup::NodeSetup;
 use crate::storage::row_limit::RowLimit;
@@ -293,6 +293,11 @@ impl QuorumService {
         }
     }
 
+    /// Like [`Self::follow_version`] on a node that serves only hardened tables, which stores no format of that version.
+    pub(crate) fn attest_to(&self, version: protocol::ClusterVersion) {
+        self.push(Input::Version(version));
+    }
+
     /// Whether the formats of cluster version 4 may be stored.
     fn has_version_4(&self) -> bool {
         let active = self.worker.get().and_then(Weak::upgrade).map(|worker| worker.cluster_version());
@@ -358,7 +363,7 @@ impl QuorumService {
 
     /// Serves a request of a verifying client or an administrator.
     pub(crate) fn relay(&self, request: Vec<u8>, caller: &Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
-        if request.first() == identities::wire::PREFIX.first() {
+        if request.first() == quorum::hardened::identity_report::PREFIX.first() {
             let reply = self.identities.answer(&request, self.version.get(), has_policy(&self.data_dir));
             return answer(cluster::encode(&[], &reply));
         }

@@ -5,9 +5,10 @@
 //! by one that opens nothing of Accord.
 
 use super::ports::{Peers, Port};
-use super::probing;
+use super::{probing, security};
 use crate::Boxed;
 use crate::Error;
+use crate::backups::HardenedBackups;
 use crate::links::Links;
 use crate::observability::http::{MetricsPort, Observed};
 use crate::observability::quorum::{HardenedSources, evidence_rows, health_rows, not_ready, samples};
@@ -20,12 +21,13 @@ use auth::Verified;
 use cluster::detector::Probe;
 use cql_server::{
     Answer, Answered, Backend, Caller, ClientPort, Field, Listed, NewTxn, NodeInfo, PortConfig, PortHandle, Reason,
-    VirtualRow, VirtualTable,
+    Security, VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
 use journal::DirLock;
 use protocol::message::ListKeys;
 use protocol::{ClusterVersion, NodeId};
+use quorum::hardened::faults_tolerated;
 use settings::Config;
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -36,7 +38,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 use transport::{Batch, Candidate, Inbound, Introduction, Profile, Refusal, Versions};
 
@@ -44,6 +46,8 @@ use transport::{Batch, Candidate, Inbound, Introduction, Profile, Refusal, Versi
 const REASON_VARIABLE: &str = "ACCORDD_FALLBACK_REASON";
 
 const ONLY_HARDENED: &str = "this node serves only hardened tables";
+
+const VERSION_POLL_PERIOD: Duration = Duration::from_millis(25);
 
 /// The program and the data directory of the node that this process runs.
 static ARMED: Mutex<Option<(PathBuf, PathBuf)>> = Mutex::new(None);
@@ -90,6 +94,8 @@ struct PortBackend {
     address: SocketAddr,
     service: Rc<QuorumService>,
     sources: HardenedSources,
+    security: Security,
+    backups: Rc<HardenedBackups>,
 }
 
 struct Handler {
@@ -111,7 +117,9 @@ impl HardenedOnly {
         lock.record_pid();
         // The stored metadata only adds links: the failure may have come from it.
         let stored = crate::topology::Files::new(&setup.data_dir).cluster().ok().flatten();
-        let cluster = stored.map_or_else(|| setup.config.founding(|_| protocol::Bytes::default()), Ok)?;
+        let security = security::open_hardened_only(&setup, stored.is_some());
+        let configured = Rc::new(setup.config.founding(|_| protocol::Bytes::default())?);
+        let cluster = stored.map_or_else(|| Rc::clone(&configured), Rc::new);
         let workers = setup.config.workers(setup.id).into();
         let threads = Threads::start(setup.id, workers).await?;
         let dialler = setup.dialler().spread_over(threads.runtimes.clone());
@@ -133,6 +141,9 @@ impl HardenedOnly {
         let detection = Rc::new(Detection::new(id));
         let links = dialler.links.clone();
         let runtimes = threads.runtimes.clone();
+        if config.quorum.hardened_only && config.held_version().is_none_or(|held| held >= ClusterVersion::V6) {
+            spawn_local(attest_version_6(Rc::clone(&service), links.clone(), config.cluster.nodes.len()));
+        }
         spawn_local(probing::run_hardened_only(Rc::clone(&service), Rc::clone(&detection), links.clone(), runtimes));
         let handler = Handler { service: Rc::clone(&service), links, detection: Rc::clone(&detection) };
         spawn_local(async move { listener.run(handler).await });
@@ -140,19 +151,21 @@ impl HardenedOnly {
         if let Some(trouble) = &trouble {
             error!("{trouble}");
         }
-        let sources = HardenedSources { service: Rc::clone(&service), detection, trouble };
+        let sources = HardenedSources { service: Rc::clone(&service), detection, cluster: configured, trouble };
         if let Some(listen) = config.metrics_listen(id)
             && let Some((port, _)) = MetricsPort::bind(listen, Observed::HardenedOnly(sources.clone())).await
         {
             spawn_local(port.run());
         }
         let address = Port::Client.resolve(&config, id).await?;
-        let port_config = PortConfig { takes_only_keys: config.auth.enabled, ..config.port_config() };
+        let takes_only_keys = config.auth.enabled && security.access.is_none();
+        let port_config = PortConfig { takes_only_keys, ..config.port_config() };
         let advertised = match config.advertised(id) {
             Some(listed) => listed.resolve().await.unwrap_or(address),
             None => address,
         };
-        let backend = Rc::new(PortBackend { config, id, address: advertised, service, sources });
+        let backups = Rc::new(HardenedBackups::new(Arc::clone(&config), Rc::clone(&service), security.clone()));
+        let backend = Rc::new(PortBackend { config, id, address: advertised, service, sources, security, backups });
         let listener = tokio::net::TcpListener::bind(address).await;
         let listener =
             listener.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {address}: {error}")))?;
@@ -181,6 +194,15 @@ impl HardenedOnly {
         let is_drained = timeout(self.drain.get(), self.serving).await.is_ok();
         self.backend.service.close().await.map(|()| is_drained)
     }
+}
+
+/// Such a node has no cluster version. Once all but f of its `count` nodes run a build with version 6, it attests to that.
+async fn attest_version_6(service: Rc<QuorumService>, links: Links, count: usize) {
+    let upgraded = || 1 + links.all().values().filter(|link| link.has_version(ClusterVersion::V6 as u8)).count();
+    while upgraded() < count - faults_tolerated(count) {
+        sleep(VERSION_POLL_PERIOD).await;
+    }
+    service.attest_to(ClusterVersion::V6);
 }
 
 impl Inbound for Handler {
@@ -236,7 +258,18 @@ impl Backend for PortBackend {
     }
 
     fn relay(&self, request: Vec<u8>, caller: Caller, answer: Box<dyn FnOnce(Vec<u8>)>) {
+        if request.first() == backup::wire::PREFIX.first() {
+            return Rc::clone(&self.backups).relay(request, caller, answer);
+        }
         self.service.relay(request, &caller, answer);
+    }
+
+    fn security(&self) -> Security {
+        self.security.clone()
+    }
+
+    fn stores_roles(&self) -> bool {
+        false
     }
 
     fn proves_key(&self, reply: &[u8]) -> bool {
@@ -249,7 +282,8 @@ impl Backend for PortBackend {
 
     /// Only this node, so that a driver does not compare its schema with that of the others.
     fn nodes(&self) -> Vec<NodeInfo> {
-        let cluster = &self.config.cluster;
+        let site = self.sources.cluster.metadata.members.get(&self.id).map(|member| member.site.clone());
+        let cluster::Site { data_centre, rack } = site.unwrap_or_default();
         let tokens = self.config.tokens().into_iter();
         vec![NodeInfo {
             id: self.id,
@@ -259,8 +293,8 @@ impl Backend for PortBackend {
             tokens: tokens.filter(|(node, _)| *node == self.id).map(|(_, token)| token.0).collect(),
             is_up: true,
             schema_version: self.schema().version,
-            data_centre: cluster.data_centre.clone(),
-            rack: cluster.rack.clone(),
+            data_centre,
+            rack,
         }]
     }
 

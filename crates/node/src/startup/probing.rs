@@ -68,7 +68,7 @@ pub(super) async fn run_hardened_only(
     let version = ClusterVersion::V5;
     // Nodes that run Accord exchange no probes with this one.
     let sends_probes = |link: &transport::Link| link.has_version(version as u8) && link.connected_to().is_none();
-    let mut suspects = NodeSet::new();
+    let mut suspicions = Suspicions::default();
     for phase in (0..TICKS_PER_PING).cycle() {
         let peers: NodeSet = links.all().iter().filter(|(_, link)| sends_probes(link)).map(|(node, _)| *node).collect();
         let (syncs, reads) = service.disk_timings();
@@ -76,10 +76,11 @@ pub(super) async fn run_hardened_only(
         let probes = detection.detector().tick(service.clock.now().mono, version, &peers, &peers, local);
         send(&links, probes);
         detection.publish_hang();
-        let latest = detection.detector().suspicions().slow_readers.clone();
-        if latest != suspects {
-            suspects = latest;
-            service.suspect(suspects.clone());
+        let latest = detection.detector().suspicions().clone();
+        if latest != suspicions {
+            suspicions = latest;
+            service.suspect(suspicions.slow_readers.clone());
+            service.set_distances(suspicions.distances.clone());
         }
         if phase == 0 {
             pings.start(|nth, ping| drop(others[nth].spawn(async move { ping.stop(1) })));

@@ -30,6 +30,21 @@ pub(super) fn open(setup: &NodeSetup, has_roles: bool) -> Result<Security, Error
     Ok(Security { access: access.map(Arc::new), audit: audit.transpose()?.map(Arc::new) })
 }
 
+/// A node that serves only hardened tables knows one role, `admin`, whose password is in the file. If the node `has_run_accord`,
+/// that password may have been changed since, and counts only after `--reset-admin-password`.
+pub(super) fn open_hardened_only(setup: &NodeSetup, has_run_accord: bool) -> Security {
+    let Config { auth, quorum, .. } = &*setup.config;
+    if !auth.enabled || !quorum.hardened_only {
+        return Security::default();
+    }
+    if has_run_accord && !auth.resets_admin {
+        warn!("no role can log in, because the node has run without hardened_only; pass --reset-admin-password");
+        return Security::default();
+    }
+    // Verifying clients need no login.
+    open(setup, false).inspect_err(|error| warn!("no role can log in: {error}")).unwrap_or_default()
+}
+
 fn open_access(auth: &AuthSection, has_roles: bool) -> Result<Access, Error> {
     let settings = Settings {
         max_staleness: auth.max_staleness,

@@ -217,7 +217,7 @@ impl Coordinator {
     ) -> Result<(), Failure> {
         // The keyspace that a direct driver sees may have another replication factor than the policy's.
         if let Some(rules) = context.policy.as_ref().and_then(|policy| policy.rules(key.table)) {
-            key.routing.group = rules.replicas;
+            key.routing.group = rules.group;
         }
         let (replicas, needed, counting) = readers(context, &key, consistency)?;
         let is_monotonic = !Storage::is_hardened(key.table) && !consistency.is_one() && 2 * needed > replicas.len();

@@ -65,7 +65,10 @@ impl Gossip {
         if !is_newer || !self.signatures.allows(&from, context.now) {
             return;
         }
-        let Some(policy) = context.open_policy(signed).ok().filter(|policy| policy.epoch() > context.epoch()) else {
+        let follows = |policy: &Policy| {
+            policy.epoch() > context.epoch() && context.policy.as_ref().is_none_or(|own| policy.keeps_lists_of(own))
+        };
+        let Some(policy) = context.open_policy(signed).ok().filter(follows) else {
             return self.signatures.charge(from, context.now, USELESS_COST);
         };
         let policy = Arc::new(policy);

@@ -65,8 +65,10 @@ impl Coordinator {
         let Some((mut replicas, needed)) = self.relayed(context, ticket, key) else { return };
         context.counts.reads += read.queries.len() as u64;
         replicas.retain(|node| context.is_live(*node));
-        replicas
-            .sort_by_key(|node| (avoid.contains(*node), self.is_avoided(context, *node), *node != context.config.id));
+        let own = context.config.id;
+        replicas.sort_by_key(|node| {
+            (avoid.contains(*node), self.is_avoided(context, *node), *node != own, context.distances.to(*node))
+        });
         let mut relaying = Relaying {
             ticket,
             read,

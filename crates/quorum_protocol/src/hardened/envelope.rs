@@ -454,7 +454,7 @@ mod tests {
     fn rules(grant: crate::hardened::Grant) -> Rules {
         let valid = crate::hardened::Grant { write_until: 9, ..Default::default() };
         let grants = [(CUSTODIAN, valid), (1, valid), (2, grant)].into();
-        Rules { version: 1, replicas: 4, options: Default::default(), grants }
+        Rules { version: 1, replicas: 4, group: 4, options: Default::default(), grants }
     }
 
     proptest! {

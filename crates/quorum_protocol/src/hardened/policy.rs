@@ -1,9 +1,12 @@
 //! The policy: members, clients, table definitions and access lists, signed by the administrator.
 //!
 //! ```text
-//! signed policy   signature 64 | "AHC1.policy" 1 | MessagePack body         the signature covers all that follows it
+//! signed policy   signature 64 | "AHC1.policy" 1 | MessagePack body | MessagePack placement, unless it is empty
 //! ```
+//!
+//! The signature covers all that follows it. Releases up to 0.5.0 ignore the placement.
 
+use super::placement::{Placement, Ring, Sites};
 use super::{Options, PolicySchema};
 use auth::{AdminPublic, ClusterId, PublicKeys, SIGNATURE_LEN};
 use cql_txn::Schema;
@@ -30,6 +33,10 @@ const FROZEN_BIT: u32 = 1 << 31;
 /// every hardened table has. Clients of release 0.2.0 would sign an element as the whole column. They find no rules, and so
 /// refuse to read or write the table.
 const HARDENED_BIT: u32 = 1 << 31;
+
+/// The version of a table in a listed group is signed with this bit. Clients up to release 0.5.0 would ask the replicas on
+/// the ring. They take the bit for a part of the version, so no correct node serves them.
+const LISTED_BIT: u64 = 1 << 63;
 
 /// How long a revocation by time may take to reach the replicas.
 const REVOCATION_DELAY: Micros = Micros::from_secs(60);
@@ -108,6 +115,9 @@ pub struct Rules {
     pub version: u64,
     /// The replication factor.
     pub replicas: u8,
+    /// The replication group of its keys, which the policy has in the keyspace's definition.
+    #[serde(skip)]
+    pub group: u8,
     /// The variant of the protocol.
     pub options: Options,
     /// By client id.
@@ -177,9 +187,12 @@ pub struct Body {
     /// The change of members that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving: Option<Moving>,
+    /// It is signed after the other fields.
+    #[serde(skip)]
+    pub placement: Placement,
 }
 
-/// A change of the members that gives each partition at most one new replica. Both nodes are members until it ends.
+/// A change of the members or of a listed group that gives each partition at most one new replica. Both nodes are members until it ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Moving {
     /// The epoch of the policy that began it.
@@ -191,6 +204,52 @@ pub struct Moving {
 }
 
 impl Body {
+    /// The bytes that the administrator signs. `schema` has the tables.
+    pub fn into_message(mut self, schema: &Schema) -> Vec<u8> {
+        self.schema = schema.encode().into();
+        for rules in self.tables.values_mut().filter(|rules| self.placement.groups.contains_key(&rules.group)) {
+            rules.version |= LISTED_BIT;
+        }
+        self.put_frozen_marks();
+        self.hide_rules(schema);
+        let mut message = DOMAIN.to_vec();
+        crate::encode(&self, &mut message);
+        if !self.placement.is_empty() {
+            crate::encode(&self.placement, &mut message);
+        }
+        message
+    }
+
+    fn decode(message: &[u8]) -> Option<Self> {
+        let encoded = message.strip_prefix(DOMAIN)?;
+        let mut body: Self = crate::decode(encoded)?;
+        let rest = crate::codec::after_value(encoded)?;
+        if !rest.is_empty() {
+            body.placement = crate::decode(rest)?;
+        }
+        Some(body)
+    }
+
+    /// Gives each table its group. Fails if a table was listed and has lost its list, as when an earlier release signs.
+    fn take_groups(&mut self, schema: &Schema) -> Option<()> {
+        for (keyspace, table) in schema.tables() {
+            let Some(rules) = self.tables.get_mut(&table.id) else { continue };
+            rules.group = keyspace.replication.group();
+            if (rules.version & LISTED_BIT != 0) != self.placement.groups.contains_key(&rules.group) {
+                return None;
+            }
+            rules.version &= !LISTED_BIT;
+        }
+        Some(())
+    }
+
+    /// The members that are not leaving, at `sites`.
+    pub fn ring<'s>(&self, sites: &'s Sites) -> Ring<'s> {
+        let leaving = self.moving.and_then(|moving| moving.leaving);
+        let staying = self.members.iter().filter(|(node, _)| Some(**node) != leaving);
+        Ring::new(staying.map(|(node, member)| (*node, member.token)), sites)
+    }
+
     /// Adds the marks of the frozen grants, before the body is encoded.
     pub fn put_frozen_marks(&mut self) {
         for Rules { grants, .. } in self.tables.values_mut() {
@@ -222,7 +281,11 @@ impl Body {
     }
 
     /// During a move, each shard has its old replicas as its first placement.
-    fn topology(&self) -> Option<Topology> {
+    pub fn topology(&self) -> Option<Topology> {
+        self.placement.apply_to(self.ring_topology()?, self.moving.is_some())
+    }
+
+    fn ring_topology(&self) -> Option<Topology> {
         let ring = |without: Option<NodeId>| {
             let members = self.members.iter().filter(|(id, _)| Some(**id) != without);
             Topology::ring(Epoch(1), &Vec::from_iter(members.map(|(id, member)| (*id, member.token)))).ok()
@@ -305,10 +368,11 @@ impl Policy {
     }
 
     fn decode(signed: &[u8], message: &[u8]) -> Option<Self> {
-        let mut body: Body = crate::decode(message.strip_prefix(DOMAIN)?)?;
+        let mut body = Body::decode(message)?;
         body.take_frozen_marks()?;
         body.reveal_rules();
         let schema = Schema::decode(&body.schema).ok()?;
+        body.take_groups(&schema)?;
         for (_, table) in schema.tables().filter(|(_, table)| table.is_serial()) {
             body.tables.get_mut(&table.id)?.options.is_serial = true;
         }
@@ -382,6 +446,7 @@ impl Policy {
     /// Whether it has a part that may be signed only once cluster version 3 is active.
     pub fn needs_version_3(&self) -> bool {
         self.body.clients.contains_key(&CUSTODIAN)
+            || !self.body.placement.is_empty()
             || !self.columns_with_elements.is_empty()
             || self.body.tables.values().any(|rules| rules.options.is_serial)
     }
@@ -393,7 +458,7 @@ impl Policy {
 
     /// The shards of `table`.
     pub fn shards_of(&self, table: TableId) -> impl Iterator<Item = &Shard> {
-        let group = self.rules(table).map(|rules| rules.replicas);
+        let group = self.rules(table).map(|rules| rules.group);
         self.topology.shards().iter().filter(move |shard| Some(shard.range.group) == group)
     }
 
@@ -417,7 +482,20 @@ impl Policy {
         self.body.tables.get(&table)
     }
 
-    /// The placement of the hardened tables. The group of a shard is its replication factor.
+    /// Whether each table that is in a listed group of `earlier` still is. An earlier release drops the lists when it
+    /// signs, and replicas would then erase their rows.
+    pub fn keeps_lists_of(&self, earlier: &Self) -> bool {
+        let is_listed = |policy: &Self, rules: &Rules| policy.body.placement.groups.contains_key(&rules.group);
+        let mut listed = earlier.body.tables.iter().filter(|(_, rules)| is_listed(earlier, rules));
+        listed.all(|(table, _)| self.rules(*table).is_none_or(|rules| is_listed(self, rules)))
+    }
+
+    /// The data centre of a member, if the members have several sites.
+    pub fn data_centre(&self, node: NodeId) -> Option<&str> {
+        self.body.placement.sites.get(&node).map(|site| &*site.data_centre)
+    }
+
+    /// The placement of the hardened tables.
     pub fn topology(&self) -> &Topology {
         &self.topology
     }
@@ -445,7 +523,7 @@ impl Policy {
     /// The rules of the key's table. `None` if there is none, or if the key's length, token or group is wrong.
     pub fn rules_of(&self, key: &Key) -> Option<&Rules> {
         let rules = self.rules(key.table)?;
-        let is_placed = rules.replicas == key.routing.group && key.routing.token.0 == protocol::murmur3(&key.partition);
+        let is_placed = rules.group == key.routing.group && key.routing.token.0 == protocol::murmur3(&key.partition);
         (is_placed && is_nameable(key)).then_some(rules)
     }
 

@@ -9,6 +9,7 @@ use super::tables::{Event, MILLISECOND, SECOND, Tables};
 use super::{Check, Misbehaviour, Setup};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, NodeId, TableId};
+use quorum::hardened::placement::{Site, Sites};
 use quorum::hardened::{Attestation, Command, Draft, Member, Plan, Policy, Rollout, Survey, quorum_size};
 use quorum::message::{MALFORMED, Reply, Request};
 use quorum::{Outcome, Submission};
@@ -93,8 +94,23 @@ impl Tables {
 
     pub(super) fn begin_move(&mut self, joining: Option<NodeId>, leaving: Option<NodeId>) {
         let member = joining.map(|node| (node, self.setup.policy.members()[&node].clone()));
-        let mut draft = Draft::after(&self.policy);
+        let mut draft = Draft::after(&self.policy).with_sites(self.racks(), false);
         draft.begin_move(member, leaving).expect("enough members remain");
+        self.begin_job(Job::Move, draft);
+    }
+
+    fn racks(&self) -> Sites {
+        let site = |node: NodeId| Site { data_centre: "a".to_owned(), rack: (node.0 % 3).to_string() };
+        self.nodes().map(|node| (node, site(node))).collect()
+    }
+
+    /// Spreads the workload's keyspace over three racks, so that the policy lists its replicas from now on.
+    pub(super) fn follow_racks(&mut self) {
+        let mut draft = Draft::after(&self.policy).with_sites(self.racks(), true);
+        let replication = format!("{{'class': 'NetworkTopologyStrategy', 'a': {}}}", self.options.replicas);
+        draft.ddl(&format!("ALTER KEYSPACE h WITH replication = {replication}")).expect("enough members");
+        draft.follow_definition("h").expect("no move is in progress");
+        self.report.add("moves to racks", draft.begin_step().expect("enough members").into());
         self.begin_job(Job::Move, draft);
     }
 

@@ -182,12 +182,17 @@ impl Tables {
         self.host(node).policy == *self.policy.signed()
     }
 
-    /// Removes a member, adds the node that was removed before, or replaces a member by that node.
+    /// Removes a member, adds the node that was removed before, or replaces a member by that node. Half of the runs
+    /// first make the keyspace follow racks.
     fn advance_policy(&mut self, may_begin: bool) {
         let is_idle = !self.administrator.is_busy() && self.policy.moving().is_none();
         // A new replica takes the place of one liar, as a lost disk does.
         if !may_begin || !is_idle || (!self.adversary.nodes.is_empty() && self.incomplete_count() > 0) {
             return;
+        }
+        if self.moves.begun == 0 && self.options.seed.is_multiple_of(2) {
+            self.moves.begun += 1;
+            return self.follow_racks();
         }
         let members: NodeSet = self.policy.members().keys().copied().collect();
         let joining = self.nodes().find(|node| !members.contains(*node));

@@ -126,7 +126,7 @@ proptest! {
         let valid = Grant { write_until: 9, ..Grant::default() };
         let rules = |grant| {
             let grants = [(CUSTODIAN, valid), (1, valid), (2, grant)].into();
-            Rules { version: 1, replicas: 4, options: Default::default(), grants }
+            Rules { version: 1, replicas: 4, group: 4, options: Default::default(), grants }
         };
         let frozen = rules(Grant { is_frozen: true, ..valid });
         let writes = signed(Unit::Row, &changes);

@@ -96,6 +96,7 @@ impl Surroundings {
             cluster_id: None,
             signer: None,
             skip_hardened: false,
+            hardened_only: None,
         }
     }
 

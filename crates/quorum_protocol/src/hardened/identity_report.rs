@@ -30,7 +30,9 @@ pub struct Report {
 impl Report {
     /// What the node signs.
     pub fn message(&self, nonce: &[u8; 16]) -> Vec<u8> {
-        cluster::encode(&[&b"AHC1.identities"[..], nonce].concat(), self)
+        let mut message = [&b"AHC1.identities"[..], nonce].concat();
+        crate::encode(self, &mut message);
+        message
     }
 }
 
