@@ -42,7 +42,7 @@ def java(project: str, *arguments: str) -> list[str]:
 
 def gocql(version: str, example: list[str] | None = None) -> Suite:
     program = [f"tests/drivers/go/{version}.test", "-test.v"]
-    return Suite([*program, "-test.skip=Login|SickNode"], example, retries=[*program, "-test.run=SickNode"])
+    return Suite([*program, "-test.skip=Login|SickNode|Gateway"], example, retries=[*program, "-test.run=SickNode"])
 
 
 JUNIT = java("tests/drivers/java", "org.junit.runner.JUnitCore")

@@ -80,6 +80,18 @@ fn java_request_ids_and_feed() {
 
 #[test]
 #[ignore = "needs tests/drivers/install java"]
+fn java_through_the_gateway() {
+    run("gateway.py", &["java"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install go"]
+fn gocql_through_the_gateway() {
+    run("gateway.py", &["gocql"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
 fn java_retries_beside_a_sick_node() {
     run("run.py", &["java-sick-node"]);
 }

@@ -221,12 +221,12 @@ class TrustTest(FourNodesTest):
         self.cql("DELETE FROM k.wide WHERE p = 1; INSERT INTO k.wide (p, v0) VALUES (1, 'a')")
         self.assertEqual(self.cql("SELECT v0 FROM k.wide WHERE p = 1"), ["a"])
 
-    def test_the_administrator_repairs_nodes_that_cannot_check_logins(self):
+    def test_the_administrator_repairs_hardened_only_nodes_without_a_login(self):
         nodes = self.begin(f'{LOGINS}\n[quorum]\nhardened_only = true\nhint_window = "0s"')
         nodes.kill(4)
         self.cql("INSERT INTO k.t (p, c, v) VALUES (1, 1, 'a')")
         nodes.start(4)
-        self.assert_fails("cannot check logins", "repair", "--config=cluster.toml")
+        self.assert_fails("requires authentication", "repair", "--config=cluster.toml")
         # The repair fails until the nodes have connected.
         repair = ("repair", "--config=cluster.toml", "--admin-secret=keys/admin.secret")
         result = wait_until("the repair succeeds", lambda: (done := nodes.attempt(*repair)).returncode == 0 and done)

@@ -28,9 +28,36 @@ python_tests! { trust = "tests.hardened.test_trust.TrustTest":
     the_creator_of_an_ordinary_name_gets_no_right_on_hardened_tables,
     publish_revokes_write_access_that_has_expired,
     a_row_that_exceeds_an_answer_is_refused_at_once_and_can_be_replaced,
-    the_administrator_repairs_nodes_that_cannot_check_logins,
+    the_administrator_repairs_hardened_only_nodes_without_a_login,
 }
 
 python_tests! { large_rows = "tests.hardened.test_large_rows.LargeRowsTest":
     only_the_full_row_takes_no_data,
+}
+
+python_tests! { sites = "tests.hardened.test_sites.PlacementTest":
+    rows_stay_in_their_data_centre_also_after_a_restore,
+    a_keyspace_on_the_ring_gets_a_warning_and_can_be_moved,
+    the_client_takes_a_near_proxy_and_needs_one_round,
+}
+
+python_tests! { liar_and_lost_region = "tests.hardened.test_sites.LiarTest":
+    a_key_is_replaced_and_a_backup_taken_while_a_region_is_lost,
+    a_move_waits_for_a_frozen_region_and_no_read_is_wrong,
+}
+
+python_tests! { hardened_only = "tests.hardened.test_operating.HardenedOnlyTest":
+    without_logins_it_restarts_reloads_and_is_restored,
+    with_logins_a_stolen_key_is_replaced_and_all_disks_are_lost,
+    a_restore_keeps_a_revoked_key_out,
+    the_first_password_does_not_return_on_a_node_that_has_run_accord,
+}
+
+python_tests! { idle_client_recovers = "tests.hardened.test_operating.IdleClientTest":
+    after_the_identities_in_its_policy_have_expired,
+    after_all_members_have_changed_their_addresses_and_keys,
+}
+
+python_tests! { dev = "tests.hardened.test_operating.DevTest":
+    one_command_serves_the_example_of_the_manual,
 }

@@ -2,6 +2,7 @@
 
 mod control;
 mod first_start;
+mod hardened;
 mod login;
 mod network;
 mod regions;
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::LocalSet;
 use tokio::time::sleep;
 
 const CONFIG_FILE: &str = "cluster.toml";
@@ -40,7 +42,7 @@ pub(crate) struct Args {
     /// Directory for the data, the keys and the configuration. Delete it to start afresh.
     #[arg(long, value_name = "DIR", default_value = "accordd-dev", global = true)]
     pub dir: PathBuf,
-    /// Number of nodes, fixed at the first start [default: 1]
+    /// Number of nodes, fixed at the first start [default: 1, or 4 with --hardened]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     pub nodes: Option<u16>,
     /// Client port of the first node; the others follow. Consoles are 1000 above, and peer ports 2000 [default: 9042,
@@ -57,6 +59,8 @@ pub(crate) struct Args {
     pub network: network::Args,
     #[command(flatten)]
     pub regions: regions::Args,
+    #[command(flatten)]
+    pub hardened: hardened::Args,
     /// Format of the log on standard error.
     #[arg(long, value_enum, value_name = "FORMAT", env = "ACCORDD_LOG_FORMAT", default_value_t)]
     pub log_format: LogFormat,
@@ -96,6 +100,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
     let mut config = open(args, &file)?;
     args.regions.check(&config, &args.dir)?;
+    args.hardened.check(config.cluster.nodes.len(), &args.dir)?;
     if let Some(password) = &password {
         config = login::turn_on(config, &file, password)?;
     }
@@ -107,7 +112,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if !is_first_start && first_start::scripts(&args.init).is_ok_and(|skipped| !skipped.is_empty()) {
         eprintln!("the init scripts are skipped, because {} already has data", args.dir.display());
     }
-    super::runtime()?.block_on(serve(args, configs, &scripts)).map(|()| OK)
+    LocalSet::new().block_on(&super::runtime()?, serve(args, configs, &scripts)).map(|()| OK)
 }
 
 fn failed(path: &Path) -> impl Fn(std::io::Error) -> Error {
@@ -124,7 +129,9 @@ fn create(args: &Args, regions: &[&str], file: &Path) -> Result<(), Error> {
         let dir = args.dir.display();
         return Err(Error::Config(format!("{dir} is not empty and has no {CONFIG_FILE}; choose another --dir")));
     }
-    let count = if regions.is_empty() { args.nodes.unwrap_or(1) } else { regions.len() as u16 };
+    let usual = if args.hardened.hardened { hardened::NODES } else { 1 };
+    let count = if regions.is_empty() { args.nodes.unwrap_or(usual) } else { regions.len() as u16 };
+    args.hardened.check(count.into(), &args.dir)?;
     let entries = (0..count).map(|index| {
         let region =
             regions.get(usize::from(index)).map(|name| format!(", data_centre = \"{name}\"")).unwrap_or_default();
@@ -217,12 +224,16 @@ async fn serve(args: &Args, mut configs: Vec<(NodeId, Config)>, scripts: &[PathB
         }
     }
     let nodes = start_nodes(configs).await?;
-    tokio::select! {
-        () = announce(&nodes, dir, &layout) => {}
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+    let mut gateway = None;
+    let announced = tokio::select! {
+        announced = announce(&nodes, args, layout, &mut gateway) => announced,
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+    };
+    if let Some(gateway) = gateway {
+        gateway.stop().await;
     }
-    NodeThread::stop_all(nodes).map(drop)
+    NodeThread::stop_all(nodes).and(announced)
 }
 
 async fn start_nodes(configs: Vec<(NodeId, Config)>) -> Result<Vec<NodeThread>, Error> {
@@ -258,11 +269,23 @@ async fn wait_until_ready(nodes: &[NodeThread]) -> Vec<NodeReport> {
     }
 }
 
-/// Prints the addresses once every node is ready. Returns only if all have been removed by then.
-async fn announce(nodes: &[NodeThread], dir: &Path, layout: &str) {
+/// Starts any gateway once every node is ready, and prints the addresses. Returns only if that fails, or if all nodes have
+/// been removed by then.
+async fn announce(
+    nodes: &[NodeThread],
+    args: &Args,
+    mut layout: String,
+    gateway: &mut Option<crate::gateway::Running>,
+) -> Result<(), Error> {
+    let dir = &args.dir;
     let reports = wait_until_ready(nodes).await;
-    let Some(first) = reports.first() else { return };
+    let Some(first) = reports.first() else { return Ok(()) };
     logging::expect_link_failures(false);
+    if args.hardened.hardened {
+        let (running, lines) = args.hardened.start(&dir.join(CONFIG_FILE)).await?;
+        *gateway = Some(running);
+        layout += &lines;
+    }
     let clients = Vec::from_iter(reports.iter().map(|report| report.client_address.to_string())).join(", ");
     let console = first.metrics_address.map(|address| format!("console  http://{address}/console\n"));
     say(&format!("clients  {clients}\n{layout}{}data     {}\n{READY}", console.unwrap_or_default(), dir.display()));

@@ -6,8 +6,8 @@ use super::{OK, say};
 use client::{ConnectOptions, ErrorCode, Hardened, HardenedOptions};
 use client_args::{SecurityArgs, read_key_file};
 use cql_server::{
-    Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, PortConfig, PortGroup, QuorumOptions, Reason,
-    Shortfall,
+    Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, PortConfig, PortGroup, PortHandle, QuorumOptions,
+    Reason, Shortfall,
 };
 use cql_txn::{Allowance, Schema};
 use node::Error;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::{LocalSet, spawn_local};
+use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 /// How often the gateway asks for a newer policy.
@@ -30,6 +30,9 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(1);
 
 /// Below a driver's usual timeout of 10 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// What drivers see by default.
+pub(crate) const DATA_CENTRE: &str = "datacenter1";
 
 /// Options of `gateway`.
 #[derive(Debug, Clone, clap::Args)]
@@ -50,7 +53,7 @@ pub(crate) struct Args {
     #[arg(long)]
     pub allow_remote: bool,
     /// The data centre that drivers see.
-    #[arg(long, value_name = "NAME", default_value = "datacenter1")]
+    #[arg(long, value_name = "NAME", default_value = DATA_CENTRE)]
     pub data_centre: String,
     /// The memory to plan with, as `[node] memory_max`. The default is that of the machine or the cgroup.
     #[arg(long, value_name = "SIZE", value_parser = settings::parse_memory)]
@@ -77,6 +80,35 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
 }
 
 async fn serve(args: &Args) -> Result<(), Error> {
+    let gateway = start(args).await?;
+    let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    say(&format!("the gateway is ready on {}\n", gateway.address));
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    gateway.stop().await;
+    Ok(())
+}
+
+/// A gateway that serves drivers, in tasks of the current `LocalSet`.
+pub(crate) struct Running {
+    pub(crate) address: SocketAddr,
+    port: PortHandle,
+    serving: JoinHandle<()>,
+}
+
+impl Running {
+    /// Lets the requests in flight end.
+    pub(crate) async fn stop(self) {
+        self.port.stop();
+        drop(timeout(REQUEST_TIMEOUT, self.serving).await);
+    }
+}
+
+pub(crate) async fn start(args: &Args) -> Result<Running, Error> {
     let key = read_key_file(&args.key).map_err(|error| Error::Config(error.to_string()))?;
     let connect = ConnectOptions {
         request_timeout: REQUEST_TIMEOUT,
@@ -100,9 +132,7 @@ async fn serve(args: &Args) -> Result<(), Error> {
     spawn_local(node::memory::guard::run(Arc::clone(&group), config.node.memory_max));
     let port = ClientPort::in_group(group, 0, Rc::clone(&gateway) as _).with_listener(listener);
     gateway.address.set(port.local_addr().unwrap_or(args.listen));
-    let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
-    let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
-    let (handle, changed, serving) = (port.handle(), port.handle(), spawn_local(port.serve()));
+    let changed = port.handle();
     spawn_local(async move {
         loop {
             sleep(REFRESH_PERIOD).await;
@@ -110,14 +140,7 @@ async fn serve(args: &Args) -> Result<(), Error> {
             changed.schema_changed();
         }
     });
-    say(&format!("the gateway is ready on {}\n", gateway.address.get()));
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    handle.stop();
-    drop(timeout(REQUEST_TIMEOUT, serving).await);
-    Ok(())
+    Ok(Running { address: gateway.address.get(), port: port.handle(), serving: spawn_local(port.serve()) })
 }
 
 struct Gateway {
