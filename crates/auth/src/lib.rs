@@ -15,6 +15,7 @@ mod client_key;
 mod cluster;
 mod error;
 pub mod frame;
+mod frequent_keys;
 pub mod hkdf;
 pub mod identity;
 pub mod keygen;

@@ -1,4 +1,4 @@
-use p256::ecdsa::signature::{Signer, Verifier};
+use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey, VerifyingKey};
 
 use crate::Error;
@@ -27,7 +27,7 @@ pub(crate) fn verify(key: &VerifyingKey, message: &[u8], signature: &SignatureBy
     if parsed.normalize_s() != parsed {
         return Err(Error::HighS);
     }
-    if !cached(key, message, signature, || key.verify(message, &parsed).is_ok()) {
+    if !cached(key, message, signature, || crate::frequent_keys::is_valid(key, message, &parsed)) {
         return Err(Error::Signature);
     }
     Ok(())
@@ -37,6 +37,7 @@ pub(crate) fn verify(key: &VerifyingKey, message: &[u8], signature: &SignatureBy
 mod tests {
     use super::*;
     use crate::keygen::{from_hex, to_hex};
+    use p256::ecdsa::signature::Verifier;
 
     /// The key of RFC 6979, A.2.5.
     fn rfc_key() -> SigningKey {
