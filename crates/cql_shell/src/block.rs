@@ -71,6 +71,8 @@ impl StatementKind {
     /// Returns the state after a string, a quoted name or punctuation, whose last character is `symbol`.
     pub(crate) fn after_symbol(self, symbol: char) -> Self {
         match self {
+            // A command of psql, which gets the server's advice without a `;`.
+            Self::Fresh if symbol == '\\' => Self::Line,
             Self::Fresh | Self::Explain | Self::Begin => Self::Plain,
             Self::Opening | Self::Block(_) => Self::Block(if symbol == ';' { Last::Boundary } else { Last::Other }),
             other => other,
@@ -116,6 +118,7 @@ mod tests {
     #[test]
     fn only_the_first_word_makes_a_command() {
         assert_eq!(kind("HELP ME"), StatementKind::Line);
+        assert_eq!(StatementKind::Fresh.after_symbol('\\').after_word("DT"), StatementKind::Line);
         assert_eq!(kind("SELECT HELP"), StatementKind::Plain);
     }
 

@@ -12,6 +12,7 @@ mod mutation;
 mod relation;
 pub(crate) mod roles;
 mod select;
+mod sql_habits;
 mod term;
 mod transaction;
 mod view;
@@ -50,9 +51,9 @@ pub fn parse(text: &str) -> Result<Statement, Error> {
         let message = format!("the statement has {} bytes; the maximum is {TEXT_MAX}", text.len());
         return Err(Error::invalid(At { line: 1, column: 1 }, message));
     }
-    let mut parser = Parser::new(text)?;
-    let kind = parser.statement()?;
-    parser.expect_end()?;
+    let mut parser = Parser::new(text).map_err(|error| sql_habits::explain_start(text, error))?;
+    let kind = parser.statement().map_err(|error| parser.explain(text, error))?;
+    parser.expect_end().map_err(|error| parser.explain(text, error))?;
     Ok(Statement { kind, markers: parser.markers })
 }
 
