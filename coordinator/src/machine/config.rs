@@ -76,7 +76,7 @@ pub struct CoordinatorConfig {
     /// For simulation: recovers even if another coordinator is active, and skips the status check on every second
     /// attempt.
     pub eager_recovery: bool,
-    /// Maximum time for which `InformDurable` messages are held for batching.
+    /// Maximum time for which `InformDurable` messages are held for batching, if a transaction has one replica set.
     pub inform_delay: Micros,
     /// A vote further in the future than this counts as a failure, so that one fast clock cannot advance the others.
     pub max_clock_skew: Micros,

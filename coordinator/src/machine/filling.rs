@@ -35,7 +35,7 @@ const STEPS: u64 = 8;
 const CLASSES_MAX: usize = 32;
 
 /// A round over several replica sets costs twice as much and fills half as fast, so it is worth this much more waiting.
-const SPANNING_FACTOR: u64 = 4;
+pub(super) const SPANNING_FACTOR: u64 = 4;
 
 /// A wave waits for no round that takes this multiple of the usual time.
 const LATE_FACTOR: u64 = 2;

@@ -1,14 +1,11 @@
 //! Sends the outcome to all replicas, and notifies them once a quorum of every shard has stored it.
 
+use super::filling::SPANNING_FACTOR;
 use super::subject::{Round, Subject};
 use super::{Env, Phase, Transition};
 use protocol::excerpt::{self, Omitted};
-use protocol::message::{Apply, ApplyOutcome, ApplyReply, InformDurable, Message, Verb};
-use protocol::{
-    ClusterVersion, Deps, Durability, Effect, Effects, Hooks, Micros, Mutant, NodeId, NodeSet, Outcome, Path,
-    Timestamp, TxnId, invariant,
-};
-use smallvec::{SmallVec, smallvec};
+use protocol::message::{Apply, ApplyOutcome, ApplyReply, Verb};
+use protocol::{ClusterVersion, Deps, Hooks, Micros, Mutant, NodeId, Outcome, Path, Timestamp, invariant};
 use std::sync::Arc;
 
 /// The longest delay of `InformDurable` for a transaction that has so many deps at one key, or is so large.
@@ -52,6 +49,9 @@ impl Persisting {
         } else {
             phase.send_shortened(subject, env);
             phase.round = phase.round.begun(subject, env, apply);
+        }
+        if subject.groups.len() > 1 {
+            env.durable.send_with_apply(&subject.replicas(), env.now.mono - env.config.inform_delay, env.out);
         }
         let learners = subject.learners(env);
         if !learners.is_empty() {
@@ -127,14 +127,17 @@ impl Persisting {
             self.is_announced = true;
             let to = subject.replicas().union(&subject.learners(env));
             let delay = self.notice_delay(subject, env.config.inform_delay);
-            env.durable.add(to, subject.txn_id, env.now.mono + delay, env.out);
+            env.durable.add(&to, subject.txn_id, env.now.mono, delay, env.out);
         }
         if self.round.tracker.is_complete() { Transition::End } else { Transition::Stay }
     }
 
     /// How long `InformDurable` may wait for others. Until it arrives, the transaction stays in the replicas' memory and
     /// among the deps at its keys.
-    fn notice_delay(&self, subject: &Subject, longest: Micros) -> Micros {
+    fn notice_delay(&self, subject: &Subject, of_one_set: Micros) -> Micros {
+        // A coordinator has fewer transactions with each replica outside its own set, so their batches fill more slowly.
+        let spans_sets = subject.groups.iter().any(|group| group.nodes != subject.groups[0].nodes);
+        let longest = if spans_sets { Micros(SPANNING_FACTOR * of_one_set.0) } else { of_one_set };
         let has_hot_key = self.deps.sets().iter().any(|(_, set)| set.as_slice().len() >= HOT_KEY_DEPS);
         if has_hot_key || subject.bytes() >= LARGE_BYTES { longest.min(PROMPT_NOTICE_DELAY) } else { longest }
     }
@@ -151,49 +154,4 @@ fn has_disjoint_groups<H>(subject: &Subject, env: &Env<'_, H>) -> bool {
     subject.groups.len() > 1
         && subject.groups.iter().map(|group| group.nodes.len()).sum::<usize>() == subject.replicas().len()
         && env.config.topology.learners(subject.txn_id.epoch(), subject.scope.keys()).is_empty()
-}
-
-/// Maximum transaction ids in one `InformDurable` message.
-const NOTICE_IDS_MAX: usize = 256;
-
-/// Pending `InformDurable` messages, batched by recipient set.
-#[derive(Debug, Default)]
-pub(super) struct DurableNotices {
-    batches: Vec<(NodeSet, SmallVec<[TxnId; 16]>)>,
-    due: Option<Micros>,
-}
-
-impl DurableNotices {
-    fn add(&mut self, to: NodeSet, id: TxnId, due: Micros, out: &mut Effects) {
-        self.due = Some(self.due.map_or(due, |earlier| earlier.min(due)));
-        match self.batches.iter_mut().find(|(nodes, _)| *nodes == to) {
-            Some((_, ids)) => {
-                ids.push(id);
-                if ids.len() >= NOTICE_IDS_MAX {
-                    self.flush(out);
-                }
-            }
-            None => self.batches.push((to, smallvec![id])),
-        }
-    }
-
-    pub(super) fn due(&self) -> Option<Micros> {
-        self.due
-    }
-
-    pub(super) fn flush_due(&mut self, now: Micros, out: &mut Effects) {
-        invariant!(self.due.is_some() || self.batches.is_empty(), "a pending InformDurable has a timer");
-        if self.due.is_some_and(|due| due <= now) {
-            self.flush(out);
-        }
-    }
-
-    fn flush(&mut self, out: &mut Effects) {
-        self.due = None;
-        for (to, ids) in self.batches.drain(..) {
-            let message =
-                Message::InformDurable(InformDurable { durability: Durability::Majority, ids: ids[..].into() });
-            out.push(Effect::Send { to, message });
-        }
-    }
 }

@@ -389,7 +389,11 @@ const KEYS: &[Key] = &[
         "gc_margin",
         "Garbage collection and each step of a move wait for client_deadline plus this margin; with too little, replicas reject late transactions",
     ),
-    key("timeouts", "inform_delay", "Maximum delay for batching notifications that outcomes are durable"),
+    key(
+        "timeouts",
+        "inform_delay",
+        "Delay for batching notifications that outcomes are durable; up to four times as long across replica sets",
+    ),
     key(
         "timeouts",
         "bundle_wait",
