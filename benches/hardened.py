@@ -26,6 +26,8 @@ LIAR = 4
 SETTINGS = '[quorum]\nrepair_period = "0s"'
 VERIFICATIONS = "accordd_hardened_verifications_total"
 BACKGROUND_VERIFICATIONS = "accordd_hardened_background_verifications_total"
+# Friedman and Licher report 2 to 2.5 times less throughput than plain Cassandra for their best design.
+PUBLISHED_RATIOS = (0.40, 0.50)
 
 
 @dataclass(frozen=True)
@@ -154,9 +156,8 @@ def table(results: list[Result]) -> str:
         else:
             figures = [f"{cells[variant, *case]:.2f}" for case in cases]
         counts = [sum(of.verifications for of in own), sum(of.background_verifications for of in own)]
-        busiest = max(of.busiest_thread for of in own)
-        rows.append([variant, *figures, *(f"{count:,}" for count in counts), f"{busiest:.0%}"])
-    return markdown.table(["variant", *heads, "verifications", "in background", "busiest thread"], rows) + "\n"
+        rows.append([variant, *figures, *(f"{count:,}" for count in counts)])
+    return markdown.table(["variant", *heads, "verifications", "in background"], rows) + "\n"
 
 
 def plot(results: list[Result]) -> str:
@@ -164,13 +165,19 @@ def plot(results: list[Result]) -> str:
     cells, left, width, bar = ratios(results), 200, 150, 17
     variants, all_columns, workloads = (list(dict.fromkeys(cell[part] for cell in cells)) for part in range(3))
     height = (len(variants) + 2) * bar
-    shapes = ['<text x="8" y="18" font-weight="bold">YCSB throughput relative to a quorum table</text>']
+    low, high = PUBLISHED_RATIOS
+    shapes = [
+        '<text x="8" y="18"><tspan font-weight="bold">YCSB throughput relative to a quorum table.</tspan> '
+        f"The band is the published result for the best design on Cassandra, {low:.2f} to {high:.2f}.</text>"
+    ]
     for (variant, columns, workload), ratio in cells.items():
         x = left + workloads.index(workload) * width
         y = 50 + all_columns.index(columns) * height + variants.index(variant) * bar
         if variant == PLAIN:
             title = f"{workload.upper()}, {columns} column{'s' * (columns > 1)}"
             shapes.append(f'<text x="{x}" y="{y - 6}" font-weight="bold">{title}</text>')
+            band = f'x="{x + round(low * 100)}" y="{y - 2}" width="{round((high - low) * 100)}"'
+            shapes.append(f'<rect {band} height="{len(variants) * bar}" fill="#f6d89a"/>')
         if x == left:
             shapes.append(f'<text x="{x - 8}" y="{y + 11}" text-anchor="end">{variant}</text>')
         length, colour = round(min(ratio, 1.15) * 100), "#999" if variant == PLAIN else "#2b6cb0"

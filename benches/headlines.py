@@ -27,9 +27,10 @@ def losses(simplebank: str, tpcc: str) -> str:
 
 def scaling(results: str) -> str:
     rows = markdown.parse(results)["Of linear"]
-    six, twelve = (rows[f"{size} nodes"]["mix"].partition(" (")[0] for size in (6, 12))
+    six, twelve = (rows[f"{size} nodes, mix"]["peak"].partition(" (")[0] for size in (6, 12))
     return (
-        f"**Scaling out.** On the mix, six nodes reach {six} of linear scaling from three, and twelve reach {twelve}."
+        f"**Scaling out.** At the peak of the mix, six nodes reach {six} of linear scaling from three, "
+        f"and twelve reach {twelve}."
     )
 
 

@@ -23,30 +23,71 @@ DELAY_S = 0.025
 # A short run then fills no segment, so the journal only grows.
 LARGE_SEGMENTS = '[journal]\nsegment_size = "256MiB"\npending_max = "256MiB"'
 COSTS = {"members of its bundle": ".1f", "messages": ".2f", "peer bytes": ",.0f", "journal bytes": ",.0f"}
+# By the start of their names in `accordd_peer_messages_total`.
+MESSAGE_GROUPS = {
+    "PreAccept and votes": ("PreAccept",),
+    "Apply and replies": ("Apply",),
+    "reads": ("GetEphemeral", "Ephemeral", "Read", "EarlyRead", "Stable"),
+    "InformDurable": ("InformDurable",),
+    "background": ("Detector", "Time", "Cluster", "QuorumTables", "Close", "Settle", "Forget"),
+}
+IDLE_S = 4
+CROWD = 640
 
 Args = argparse.Namespace
 
 
-def in_turns(args: Args, ours: Sequence[Bank], theirs: Sequence[Bank], kind: str, *options: str) -> list[float]:
-    """The ratio of the throughputs in each round."""
-    ratios = []
-    for number in range(args.rounds):
-        rates = [0.0, 0.0]
-        for side in (number % 2, 1 - number % 2):
-            rates[side] = throughput((ours, theirs)[side], kind, args.seconds, *options)
-        ratios.append(rates[0] / rates[1])
-    return ratios
+def in_turn(number: int, args: Args, sides: Sequence[Sequence[Bank]], clients: int, *load: str) -> list[float]:
+    """The throughput of each side in round `number`, with `clients` for each node."""
+    rates = [0.0, 0.0]
+    for side in (number % 2, 1 - number % 2):
+        for bank in sides[side]:
+            bank.clients = clients * len(bank.founders)
+        rates[side] = throughput(sides[side], load[0], args.seconds, *load[1:])
+    return rates
 
 
 def linear(size: int, workers: int, options: Sequence[str], kinds: Sequence[str], args: Args, results: Results) -> None:
+    """Each round runs every number of clients on both sides. Its peak compares the best run of each side."""
     name = f"{size} nodes" + f", {workers} workers" * (workers > 1) + ", any replica" * (ANY_REPLICA in options)
     with ExitStack() as stack:
-        large = Bank(stack, args, size, workers)
-        small = [Bank(stack, args, FACTOR, workers) for _ in range(size // FACTOR)]
+        sides = [Bank(stack, args, size, workers)], [Bank(stack, args, FACTOR, workers) for _ in range(size // FACTOR)]
+        for bank in (*sides[0], *sides[1]):
+            bank.wait_stable()
         for kind in kinds:
-            ratios = in_turns(args, [large], small, kind, *options)
-            results.of_linear[f"{name}, {kind}"] = ratios
-            results.add("Of linear", kind, name, percent(ratios))
+            ratios: dict[str, list[float]] = {}
+            for number in range(args.rounds):
+                rates = {count: in_turn(number, args, sides, count, kind, *options) for count in args.client_counts}
+                for count, (ours, theirs) in rates.items():
+                    ratios.setdefault(f"{count} clients", []).append(ours / theirs)
+                ours, theirs = map(max, zip(*rates.values(), strict=True))
+                ratios.setdefault("peak", []).append(ours / theirs)
+            for column, of_column in ratios.items():
+                results.add("Of linear", column, f"{name}, {kind}", percent(of_column))
+            results.of_linear[f"{name}, {kind}, peak"] = ratios["peak"]
+
+
+def messages(args: Args, results: Results) -> None:
+    """Where the messages and the CPU time of twelve nodes go, and what an idle node sends."""
+    with ExitStack() as stack:
+        bank = Bank(stack, args, 12)
+        bank.wait_stable()
+        for kind in ("mix", "balance", "transfer", "payment", "payroll"):
+            spent = costs(bank, kind, args.seconds)
+            add = partial(results.add, "For each transaction on 12 nodes", kind)
+            for row, prefixes in MESSAGE_GROUPS.items():
+                add(row, f"{sum(count for name, count in spent.items() if name.startswith(prefixes)):.2f}")
+            for name in ("messages", "members of its bundle", "CPU, µs"):
+                add(name, format(spent[name], COSTS.get(name, ".0f")))
+    for size in (FACTOR, 12):
+        with ExitStack() as stack:
+            bank = Bank(stack, args, size)
+            bank.wait_stable()
+            time.sleep(IDLE_S)
+            before, began = bank.counts()["messages"], time.monotonic()
+            time.sleep(IDLE_S)
+            rate = (bank.counts()["messages"] - before) / (time.monotonic() - began) / size
+        results.add("Further cases", "result", f"messages a second from an idle node of {size}", f"{rate:.0f}")
 
 
 def counts(args: Args, results: Results) -> None:
@@ -123,8 +164,26 @@ def move(args: Args, results: Results) -> None:
 
 def three(args: Args, results: Results) -> None:
     with ExitStack() as stack:
-        ratios = in_turns(args, [Bank(stack, args, FACTOR)], [Bank(stack, args, FACTOR, binary=args.baseline)], "mix")
+        sides = [Bank(stack, args, FACTOR)], [Bank(stack, args, FACTOR, binary=args.baseline)]
+        rates = [in_turn(number, args, sides, args.clients, "mix") for number in range(args.rounds)]
+    ratios = [ours / theirs for ours, theirs in rates]
     results.add("Further cases", "result", "the mix on three nodes, against the baseline", percent(ratios))
+
+
+def many_workers(args: Args, results: Results) -> None:
+    """The CPU time of a Payment on nodes with many workers and clients, against the baseline."""
+    crowd = Args(**vars(args) | {"clients": CROWD})
+    most = max(args.workers)
+    ratios = []
+    with ExitStack() as stack:
+        banks = [Bank(stack, crowd, FACTOR, most, binary=binary) for binary in (args.binary, args.baseline)]
+        for number in range(args.rounds):
+            spent = [0.0, 0.0]
+            for side in (number % 2, 1 - number % 2):
+                spent[side] = costs(banks[side], "payment", args.seconds, f"--connections={most}")["CPU, µs"]
+            ratios.append(spent[0] / spent[1])
+    row = f"CPU time of a Payment with {most} workers and {CROWD} clients, against the baseline"
+    results.add("Further cases", "result", row, percent(ratios))
 
 
 CASES: dict[str, Callable[[Args, Results], None]] = {
@@ -132,31 +191,36 @@ CASES: dict[str, Callable[[Args, Results], None]] = {
     "any-replica": partial(linear, 6, 1, (ANY_REPLICA,), ("mix", "payment")),
     "workers": partial(linear, 6, 4, (), ("mix",)),
     "twelve": partial(linear, 12, 1, (), ("mix",)),
+    "messages": messages,
     "counts": counts,
     "threads": threads,
     "round-trips": round_trips,
     "move": move,
     "three": three,
+    "many-workers": many_workers,
 }
+NEED_BASELINE = {"three", "many-workers"}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     add = parser.add_argument
     add("binary", type=Path)
-    add("--cases", nargs="+", choices=CASES, help="all if not given, and `three` only with --baseline")
-    add("--baseline", type=Path, help="the binary with which the case `three` compares")
+    add("--cases", nargs="+", choices=CASES, help="all if not given; the last two only with --baseline")
+    add("--baseline", type=Path, help="the binary with which `three` and `many-workers` compare")
     add("--driver", type=Path, help="another binary that runs the load; that of 0.4.0 cannot choose any replica")
     add("--clients", type=integer(1), default=40, help="for each node")
+    add("--peak-clients", nargs="*", type=integer(1), default=(170,), help="further numbers, for the peak")
     add("--rounds", type=integer(1), default=3, help="of each comparison")
     add("--seconds", type=integer(1), default=2, help="of each run")
     add("--nodes", nargs="+", type=integer(FACTOR, 17), default=(3, 4, 5, 6, 12), help="of the case `counts`")
     add("--workers", nargs="+", type=integer(1, 64), default=(1, 8, 16), help="of the case `threads`")
     add("--figures", type=Path, default=Path("target"), help="the folder for scale-out.svg")
     args = parser.parse_args()
-    cases = args.cases or [name for name in CASES if name != "three" or args.baseline]
-    if "three" in cases and not args.baseline:
-        parser.error("the case `three` needs --baseline")
+    cases = args.cases or [name for name in CASES if name not in NEED_BASELINE or args.baseline]
+    if NEED_BASELINE.intersection(cases) and not args.baseline:
+        parser.error("the cases `three` and `many-workers` need --baseline")
+    args.client_counts = sorted({args.clients, *args.peak_clients})
     results = Results()
     for name in cases:
         CASES[name](args, results)

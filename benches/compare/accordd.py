@@ -37,8 +37,12 @@ def build(source: str) -> Path:
         run("git", "archive", f"--output={cache / 'source.tar'}", commit, cwd=ROOT)
         run("tar", "-xf", "../source.tar", cwd=tree)
         # A commit without a dist profile has the same settings in its release profile.
-        profile = "dist" if "[profile.dist]" in (tree / "Cargo.toml").read_text() else "release"
-        run("cargo", "build", f"--profile={profile}", "--locked", "--package=accordd", "--target-dir=target", cwd=tree)
+        manifest = (tree / "Cargo.toml").read_text()
+        profile = "dist" if "[profile.dist]" in manifest else "release"
+        # Some variants of hardened tables need this feature.
+        features = ["--features=bench"] if "\nbench = " in manifest else []
+        options = [f"--profile={profile}", *features, "--locked", "--package=accordd", "--target-dir=target"]
+        run("cargo", "build", *options, cwd=tree)
         (tree / f"target/{profile}/accordd").rename(cache / "accordd")
         shutil.rmtree(tree)
     return cache / "accordd"

@@ -1,4 +1,4 @@
-//! Simulates what one machine cannot show: clock skew, three regions, and up to 48 nodes. The state machines are the real
+//! Simulates what one machine cannot show: clock skew, three regions, and up to 64 nodes. The state machines are the real
 //! ones. Time is virtual, so latencies include the network and fsync, but no CPU time.
 //!
 //! `cargo bench --bench geography -- DIR` prints a table for each sweep, and writes its plot to DIR or `target`.
@@ -7,6 +7,7 @@
 mod machines;
 mod network;
 mod plot;
+mod scaling;
 
 use machines::{INSERT, PAYMENT, TRANSFER, bind, schema};
 use network::{Network, Tally, World};
@@ -22,7 +23,7 @@ const TRANSACTIONS: usize = 5000;
 const GAP: f64 = 1000.0;
 
 /// Three nodes in one data centre, whose clocks agree.
-const LOCAL: World = World { nodes: 3, delay: 250, skew: 0, reorder_window: 0 };
+const LOCAL: World = World { nodes: 3, delay: 250, skew: 0, reorder_window: 0, is_loaded: false };
 
 /// Returns the tally of the transactions, and the real time that each took to simulate in microseconds.
 fn run(world: World, text: &str) -> (Tally, f64) {
@@ -72,7 +73,7 @@ fn main() -> std::io::Result<()> {
     let skew = paths("clock skew, ms", &[0, 1, 5, 10, 25, 50, 100], |skew| World { skew, ..LOCAL });
     let regions =
         paths("longest one-way delay, ms", &[5, 10, 25, 50, 100], |delay| World { delay, skew: 1000, ..LOCAL });
-    for (name, sweep) in [("skew", skew), ("regions", regions), ("nodes", costs())] {
+    for (name, sweep) in [("skew", skew), ("regions", regions), ("nodes", costs()), ("mix", scaling::mix())] {
         println!("{}", sweep.table());
         std::fs::write(dir.join(format!("{name}.svg")), sweep.svg())?;
     }

@@ -25,6 +25,8 @@ pub(crate) struct World {
     /// The difference between the fastest and the slowest clock.
     pub(crate) skew: u64,
     pub(crate) reorder_window: u64,
+    /// Whether the nodes form disjoint sets of three, and are always busy, so that their bundles wait for members.
+    pub(crate) is_loaded: bool,
 }
 
 /// What has happened since it was last taken.
@@ -34,6 +36,8 @@ pub(crate) struct Tally {
     pub(crate) latencies: Vec<u64>,
     pub(crate) fast: usize,
     pub(crate) failed: usize,
+    /// The bundles, and the transactions that ran alone.
+    pub(crate) rounds: usize,
     pub(crate) messages: usize,
     pub(crate) bytes: usize,
 }
@@ -57,10 +61,25 @@ pub(crate) struct Network {
     serial: u64,
     /// The time of the earliest queued `Wake` of each machine of each node.
     timers: BTreeMap<(usize, usize), u64>,
+    /// When each unanswered request began.
+    requests: BTreeMap<RequestId, u64>,
+    /// The transactions that clients send next, each once another has been answered.
+    backlog: Vec<(usize, Bound)>,
     pub(crate) tally: Tally,
 }
 
 const COORDINATOR: usize = STORES as usize;
+
+/// Sets of three consecutive nodes, each with an equal part of the ring. The last set may reuse the first nodes.
+fn copysets(count: usize) -> Arc<Topology> {
+    let mut map = ring(count).map().clone();
+    map.shards.retain(|shard| shard.range.group == 3);
+    for (index, shard) in map.shards.iter_mut().enumerate() {
+        let first = index % count / 3 * 3;
+        *shard = Shard::new(shard.range, Replicas::of((first..first + 3).map(|node| id_of(node % count)).collect()));
+    }
+    Arc::new(Topology::new(map).expect("each shard has three replicas"))
+}
 
 fn id_of(node: usize) -> NodeId {
     NodeId(node as u32 + 1)
@@ -68,7 +87,7 @@ fn id_of(node: usize) -> NodeId {
 
 impl Network {
     pub(crate) fn new(world: World) -> Self {
-        let topology = ring(world.nodes);
+        let topology = if world.is_loaded { copysets(world.nodes) } else { ring(world.nodes) };
         let node = |node| {
             let mut config = CoordinatorConfig::new(id_of(node), Arc::clone(&topology));
             // As an operator would, allow for the distance, and for the transactions that it keeps in flight.
@@ -78,17 +97,30 @@ impl Network {
             Node::new(config, Micros(world.reorder_window))
         };
         let (nodes, (events, serial, timers, tally)) = ((0..world.nodes).map(node).collect(), Default::default());
-        Self { world, topology, nodes, time: START, events, serial, timers, tally }
+        let requests = BTreeMap::new();
+        Self { world, topology, nodes, time: START, events, serial, timers, requests, backlog: Vec::new(), tally }
+    }
+
+    /// Like [`Self::run`], for `clients` that each send their next transaction when the last one is answered.
+    pub(crate) fn run_clients(&mut self, clients: usize, mut txns: Vec<(usize, Bound)>) -> Tally {
+        self.backlog = txns.split_off(clients);
+        self.run(txns.into_iter().map(|(nth, bound)| (1, nth, bound)))
+    }
+
+    fn queue_begin(&mut self, after: u64, nth: usize, bound: Bound) {
+        let replicas = self.topology.shard_of(bound.keys[0].routing).expect("a shard").nodes();
+        let node = replicas.iter().nth(nth % replicas.len()).expect("a replica").0 as usize - 1;
+        self.queue(after, node, Event::Begin(bound));
     }
 
     /// Runs each transaction, which starts that long after the one before it at the `nth` replica of its first key.
     pub(crate) fn run(&mut self, txns: impl Iterator<Item = (u64, usize, Bound)>) -> Tally {
-        let (mut after, mut count) = (0, 0);
+        let mut after = 0;
+        let mut count = self.backlog.len();
         for (gap, nth, bound) in txns {
-            let replicas = self.topology.shard_of(bound.keys[0].routing).expect("a shard").nodes();
-            let node = replicas.iter().nth(nth % replicas.len()).expect("a replica").0 as usize - 1;
-            (after, count) = (after + gap, count + 1);
-            self.queue(after, node, Event::Begin(bound));
+            after += gap;
+            count += 1;
+            self.queue_begin(after, nth, bound);
         }
         let mut end = u64::MAX;
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 < end) {
@@ -119,10 +151,14 @@ impl Network {
     fn take(&mut self, node: usize, event: Event) {
         match event {
             Event::Begin(Bound { kind, keys, body, .. }) => {
-                self.coordinate(
-                    node,
-                    vec![CoordinatorInput::Begin { request: RequestId(self.time), kind, keys, body, is_traced: false }],
-                );
+                self.serial += 1;
+                let request = RequestId(self.serial);
+                self.requests.insert(request, self.time);
+                let kind = if kind == TxnKind::Read && keys.len() == 1 { TxnKind::EphemeralRead } else { kind };
+                if self.world.is_loaded {
+                    self.nodes[node].coordinator.observe_load(Micros(1), Micros(1));
+                }
+                self.coordinate(node, vec![CoordinatorInput::Begin { request, kind, keys, body, is_traced: false }]);
             }
             Event::Local(message) => self.deliver(node, node, message),
             Event::Remote(from, bytes) => self.deliver(from, node, decode(&bytes).expect("a message")),
@@ -159,6 +195,7 @@ impl Network {
     }
 
     fn send(&mut self, from: usize, to: &NodeSet, message: Message) {
+        self.tally.rounds += usize::from(matches!(message.name(), "PreAccept" | "GetEphemeralReadDeps"));
         let mut bytes = Vec::new();
         encode_for(ClusterVersion::LATEST, &message, &mut bytes);
         for node in to.iter().map(|node| node.0 as usize - 1).filter(|node| *node != from) {
@@ -217,9 +254,13 @@ impl Network {
         for effect in effects.drain() {
             match effect {
                 Effect::Send { to, message } => self.send(node, &to, message),
-                Effect::Answer { request: RequestId(began), outcome: ClientOutcome::Applied { path, .. }, .. } => {
+                Effect::Answer { request, outcome: ClientOutcome::Applied { path, .. }, .. } => {
+                    let began = self.requests.remove(&request).expect("a request has one answer");
                     self.tally.latencies.push(self.time - began);
                     self.tally.fast += usize::from(path == Path::Fast);
+                    if let Some((nth, bound)) = self.backlog.pop() {
+                        self.queue_begin(self.world.delay, nth, bound);
+                    }
                 }
                 Effect::Answer { .. } => self.tally.failed += 1,
                 _ => {}

@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import json
+import re
 import subprocess
 import threading
 from collections import Counter
@@ -99,6 +100,9 @@ class Bank(Cluster):
         counts = {"CPU, µs": cpu_seconds(self) * 1e6}
         for name, metric in (COUNTERS | {"journal bytes": "accordd_journal_live_bytes"}).items():
             counts[name] = sum(int(line.split()[-1]) for line in lines if line.startswith(metric))
+        for line in lines:
+            if kind := re.match(r'accordd_peer_messages_total\{.*kind="(\w+)"', line):
+                counts[kind[1]] = counts.get(kind[1], 0) + int(line.split()[-1])
         return counts
 
 
@@ -123,7 +127,7 @@ def costs(bank: Bank, kind: str, seconds: int, *options: str) -> dict[str, float
     """What all nodes together spend on one transaction. The journal's bytes are too low if it deletes a segment."""
     before = bank.counts()
     throughput([bank], kind, seconds, *options)
-    spent = {name: count - before[name] for name, count in bank.counts().items()}
+    spent = {name: count - before.get(name, 0) for name, count in bank.counts().items()}
     rounds = spent["transactions"] - spent["bundled"] + spent["bundles"]
     each = {name: count / spent["transactions"] for name, count in spent.items()}
     return each | {"members of its bundle": spent["transactions"] / rounds}

@@ -44,7 +44,7 @@ ipv6: true
 
 # Further keys of accordd.toml by section, such as { statistics: { slow_threshold: 1s } }.
 config: {}
-# If true, a change of the keys in reloadable.yaml replaces no pod. It only updates the nodes' file, and you send them SIGHUP.
+# If true, a change of the keys in reloadable.yaml replaces no pod. The nodes apply it once Kubernetes has updated their file.
 reload: false
 
 # Runs `accordd backup continuous`.

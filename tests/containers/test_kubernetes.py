@@ -1,7 +1,6 @@
 """Follows the manual's page on Kubernetes, with a real API server and controller manager and with real nodes."""
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -9,7 +8,6 @@ import time
 import unittest
 from base64 import b64encode
 from collections.abc import Callable
-from signal import SIGHUP
 
 from ruamel.yaml import YAML
 
@@ -423,8 +421,6 @@ class KubernetesTest(OperationsTest):
         output_of(self.shell(commands("helm upgrade")))
         self.assertEqual(self.stateful_set()["status"]["updateRevision"], revision)
         self.kubelet.update_config_maps()
-        for pod in self.nodes().values():
-            os.kill(pod.container.pid, SIGHUP)
         reloaded = "reloaded the configuration applied=2 needs_restart=0"
         self.until("all nodes have reloaded", lambda: all(reloaded in pod.log() for pod in self.nodes().values()))
         self.until_stopped()

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import subprocess
 import sys
 import time
@@ -98,6 +99,60 @@ class HardenedOnlyTest(SitesTest):
         nodes.refound()
         self.assertIn("node 3 stays revoked", self.box.attempt(*nodes.backup("restore", "backup")).stderr)
         self.assertRegex(self.box.run(*nodes.admin("show")), r"node 3 .* revoked")
+        self.assert_rows(1)
+
+    def test_a_restore_onto_old_key_files_keeps_a_replaced_key_out(self) -> None:
+        nodes = self.found(())
+        keys = self.box.dir / "cluster/keys"
+        offline = shutil.copytree(keys, self.box.dir / "offline")
+        self.box.run("keys", nodes.config, "replace", "3", "--now")
+        wait_until("node 3 has its key", lambda: self.box.attempt("keys", nodes.config, "show").returncode == 0)
+        self.box.run(*nodes.admin("publish"))
+        self.box.run(*nodes.backup("create", "backup", "--pace=100"))
+        nodes.kill(*nodes.ids)
+        shutil.copytree(offline, keys, dirs_exist_ok=True)
+        nodes.refound()
+        self.assertIn("node 3 stays revoked", self.box.attempt(*nodes.backup("restore", "backup")).stderr)
+        self.assertRegex(self.box.run(*nodes.admin("show")), r"node 3 .* revoked")
+        self.assert_rows(1)
+
+    def test_an_unfinished_restore_is_reported_and_is_not_backed_up(self) -> None:
+        nodes = self.found(())
+        self.box.run(*nodes.backup("create", "backup", "--pace=100"))
+        self.assertRegex(self.box.run("backup", "list", "backup"), r"^\.: point ")
+        nodes.refound()
+        # The restore fails after it has begun, when it saves the policy.
+        saved = self.box.dir / "cluster/keys/admin.policy"
+        saved.unlink()
+        obstacle = saved.with_name("admin.policy.new")
+        obstacle.mkdir()
+        self.assert_fails(1, "admin.policy", *nodes.backup("restore", "backup"))
+        nodes.shut_down(*nodes.ids)
+        nodes.start()
+        self.assertRegex(self.status().stdout, "! the restore of backup .* has not ended")
+        obstacle.rmdir()
+        self.box.run(*nodes.admin("ddl", keyspace("k", a=1, b=1, c=1, d=1), table("k.t", "{'mode': 'pk'}")))
+        self.assert_fails(1, "a restore has not ended", *nodes.backup("create", "other"))
+
+    def test_a_node_is_added_as_the_manual_says(self) -> None:
+        nodes = self.found(())
+        nodes.data_centres.append("d")
+        entry = nodes.entry(5)
+        with (self.box.dir / "cluster/cluster.toml").open("a") as file:
+            file.write(entry)
+        self.box.run("keygen", nodes.config, "--add=5")
+        self.assert_fails(1, "restart the nodes one at a time", "node", nodes.config, "add", "5")
+        self.assert_fails(1, "nodes 1, 2, 3, 4 do not know node 5", *nodes.admin("move", "--from=4", "--to=5"))
+        text = self.box.read("cluster/cluster.toml")
+        for node in nodes.ids:
+            nodes.shut_down(node)
+            nodes.write_config(node, text)
+            nodes.start()
+        nodes.write_config(5, text)
+        nodes.serve(5)
+        nodes.wait_for_node(5, "is ready", lambda: nodes.is_ready(5))
+        self.box.run(*nodes.admin("move", "--from=4", "--to=5"))
+        nodes.kill(1, 4)
         self.assert_rows(1)
 
     def test_the_first_password_does_not_return_on_a_node_that_has_run_accord(self) -> None:

@@ -35,6 +35,16 @@ class CommandTest(OperationsTest):
         listing = json.loads(self.box.run("node", nodes.config, "list", "--json"))
         return ["gone" if node["state"] in ("leaving", "left") else node["state"] for node in listing["nodes"]]
 
+    def test_status_is_short_only_on_a_terminal_and_for_a_healthy_cluster(self) -> None:
+        nodes = Nodes(self.box, "cluster", 3).start()
+        status = ("status", nodes.config, "--timeout=20")
+        wait_until("all is well", lambda: self.box.attempt(*status).returncode == 0)
+        self.assertIn("row memory", self.box.attempt(*status).stdout)
+        self.assertIn("row memory", self.on_terminal("", *status, "--wide")[1])
+        wait_until("the status is short", lambda: len(self.on_terminal("", *status)[1].splitlines()) == 4)
+        nodes.kill(3)
+        self.assertIn("row memory", self.on_terminal("", *status)[1])
+
     def test_several_nodes_are_removed_together_or_not_at_all(self) -> None:
         nodes = Nodes(self.box, "cluster", 5).start()
         nodes.cql(f"CREATE KEYSPACE k {replication(4)}")

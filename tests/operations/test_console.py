@@ -102,6 +102,7 @@ class PageTest(OperationsTest):
         expect(page.locator("#health")).to_have_text("ready")
         expect(page.locator("#subtitle")).to_have_text(f"node 1 · {self.box.run('--version').strip()}")
         expect(page.locator("#ring circle")).to_have_count(3)
+        expect(page.locator("#caught")).to_be_hidden()
 
         (self.box.dir / "writes.cql").write_text(f"INSERT INTO k.t (a, b) VALUES ('{MARKUP}', 7);\n" * 100_000)
         # The load is on another node than the console.
@@ -195,6 +196,7 @@ class PageTest(OperationsTest):
         page = self.browse()
         page.goto(re.findall(r"console: (\S+)", self.box.read("demo.log"))[0])
         expect(page.locator("#caught .bad")).to_have_text("node 4")
+        expect(page.locator("#caught")).to_be_visible()
         expect(page.locator("#work")).to_contain_text("rows compared")
         self.finish(page, "lying")
         page.get_by_role("link", name="Tables").click()

@@ -1,10 +1,13 @@
 """Changing the configuration of running nodes."""
 
 import json
+import os
 import shutil
+import signal
 import socket
 import ssl
 
+from ..launcher import TIMEOUT_S
 from .support import HOST, Nodes, OperationsTest, replication, wait_until
 
 SCHEMA = f"CREATE KEYSPACE k {replication(2)}; CREATE TABLE k.t (p int PRIMARY KEY, n int)"
@@ -24,6 +27,9 @@ class ReloadTest(OperationsTest):
             status = self.box.attempt("status", nodes.config, "--json", "--timeout=20")
             return list(json.loads(status.stdout)["warnings"])
 
+        def conditions() -> set[str]:
+            return set(self.box.run(*shell, "SELECT condition FROM accord.health").splitlines())
+
         write('[statistics]\nslow_threshold = "0s"')
         nodes.start().cql(f"{SCHEMA}; {TWO_KEYS}")
         self.assertIn("applied=0 needs_restart=0", nodes.reload(1))
@@ -33,6 +39,9 @@ class ReloadTest(OperationsTest):
         said = nodes.reload(1)
         self.assertIn("applied: [limits] txn_keys_max = 1\n", said)
         self.assertIn("needs a restart: [rows] read_threads = 2\n", said)
+        status = self.box.attempt("status", nodes.config, "--timeout=20")
+        self.assertEqual(status.returncode, 1)
+        self.assertIn("! node 1 needs a restart to apply its file: [rows] read_threads\n", status.stdout)
         self.assert_fails(1, "txn_keys_max", *shell, TWO_KEYS)
         self.assertIn(
             "k.t", self.box.run(*shell, "SELECT n FROM k.t WHERE p = 1; SELECT * FROM accord.slow_statements")
@@ -40,10 +49,18 @@ class ReloadTest(OperationsTest):
         in_use = self.box.run(*shell, "SELECT name, value FROM accord.settings").splitlines()
         self.assertLessEqual({"slow_threshold,1us", "read_threads,4"}, set(in_use))
 
-        for bad, reason in (("[limits", "1.toml:1"), ('[timeouts]\nrpc_timeout = "9s"', "only a restart applies")):
+        of_files = {"config_invalid", "restart_needed"}
+        for bad, reason, condition in (
+            ("[limits", "1.toml:1", "config_invalid"),
+            ('[timeouts]\nrpc_timeout = "9s"', "only a restart applies", "restart_needed"),
+        ):
             write(bad)
             self.assertRegex(nodes.reload(1), f"nothing has changed.*{reason}")
             self.assert_fails(1, "txn_keys_max", *shell, TWO_KEYS)
+            self.assertEqual(conditions() & of_files, {condition})
+        write()
+        nodes.reload(1)
+        self.assertEqual(conditions() & of_files, set())
 
         with socket.create_connection((HOST, nodes.client_port(1))):
             write("[client_port]\nconnections_per_address_max = 1")
@@ -78,6 +95,33 @@ class ReloadTest(OperationsTest):
         self.assertIn(f"warning: {expected[1]}", self.box.attempt("status", nodes.config, "--timeout=20").stdout)
         metrics = f"--contact={HOST}:{nodes.metrics_port(1)}"
         self.assert_fails(2, "an HTTP port.*use the client port", "status", metrics, "--timeout=20")
+
+    def test_a_sighup_during_the_start_is_served_after_it_and_systemd_learns_of_the_start(self) -> None:
+        nodes = Nodes(self.box, "c", 1)
+        text = self.box.read("c/1.toml")
+        # The node's start waits in the first read of its file.
+        pipe = self.box.dir / "c/pipe.toml"
+        os.mkfifo(pipe)
+        systemd = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        systemd.bind(str(self.box.dir / "notify"))
+        systemd.settimeout(TIMEOUT_S)
+        notify = {"NOTIFY_SOCKET": systemd.getsockname()}
+        node = self.box.spawn("node-1.log", "serve", f"--config={pipe}", "--node=1", env=notify)
+        with pipe.open("w") as file:
+            node.send_signal(signal.SIGHUP)
+            pipe.unlink()
+            pipe.write_text(f'{text}\n[check]\nperiod = "9d"\n')
+            file.write(text)
+        self.assertEqual(systemd.recv(100), b"READY=1\n")
+        socket.create_connection((HOST, nodes.client_port(1))).close()
+        self.box.await_output(node, "node-1.log", "applied: [check] period")
+
+    def test_a_watched_file_needs_no_signal(self) -> None:
+        nodes = Nodes(self.box, "c", 1)
+        node = nodes.serve(1, "--watch-config")
+        self.box.await_output(node, nodes.log_file(1), "node 1 is ready")
+        nodes.write_config(1, nodes.config_text(nodes.ids, '[check]\nperiod = "9d"'))
+        self.box.await_output(node, nodes.log_file(1), "applied: [check] period")
 
     def test_refusals_under_a_hold_name_the_key_and_end_with_it(self) -> None:
         nodes = Nodes(self.box, "c", 1, cluster_keys="hold_version = 4")

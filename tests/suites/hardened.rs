@@ -47,6 +47,9 @@ python_tests! { liar_and_lost_region = "tests.hardened.test_sites.LiarTest":
 }
 
 python_tests! { hardened_only = "tests.hardened.test_operating.HardenedOnlyTest":
+    a_restore_onto_old_key_files_keeps_a_replaced_key_out,
+    an_unfinished_restore_is_reported_and_is_not_backed_up,
+    a_node_is_added_as_the_manual_says,
     without_logins_it_restarts_reloads_and_is_restored,
     with_logins_a_stolen_key_is_replaced_and_all_disks_are_lost,
     a_restore_keeps_a_revoked_key_out,

@@ -119,6 +119,7 @@ python_tests! { salvage = "tests.operations.test_backup_faults.SalvageTest":
 }
 
 python_tests! { commands = "tests.operations.test_commands.CommandTest":
+    status_is_short_only_on_a_terminal_and_for_a_healthy_cluster,
     several_nodes_are_removed_together_or_not_at_all,
     several_nodes_are_added_together_or_not_at_all,
     an_addition_says_what_it_waits_for,
@@ -239,6 +240,8 @@ python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":
 
 python_tests! { reload = "tests.operations.test_reload.ReloadTest":
     a_node_applies_what_it_can_and_status_compares_the_nodes,
+    a_sighup_during_the_start_is_served_after_it_and_systemd_learns_of_the_start,
+    a_watched_file_needs_no_signal,
     refusals_under_a_hold_name_the_key_and_end_with_it,
     the_files_of_a_projected_volume_are_read_again,
 }

@@ -3,7 +3,7 @@
 
 use crate::pieces::Piece;
 use crate::{BackupId, Groups, Round, Stage};
-use protocol::message::{EntriesFetched, FetchEntries};
+use protocol::message::{EntriesFetched, FetchEntries, Service};
 use protocol::{Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub use crate::refusal::Refusal;
 
 /// The kind and version of a request.
-pub const PREFIX: [u8; 2] = [0xd2, 1];
+pub const PREFIX: [u8; 2] = Service::Backup.prefix(1);
 
 /// How long a node stays paused if the command does not resume it.
 pub const PAUSE_MAX: Micros = Micros::from_secs(2);
@@ -257,6 +257,11 @@ pub struct Mark {
     pub backup: BackupId,
     /// The number of parts, counted through all stages.
     pub parts: u64,
+}
+
+impl Mark {
+    /// The `parts` that end a restore on nodes that serve only hardened tables. Other nodes see the end in their schema.
+    pub const COMPLETE: u64 = u64::MAX;
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `accordd backup list`: shows what a continuous backup holds, and which tables and times it can restore.
+//! `accordd backup list`: shows what a backup holds, and which tables and times it can restore.
 
 use crate::text::{self, counted, date, mebibytes, plain};
 use crate::{Archive, Error, Location};
@@ -17,7 +17,7 @@ pub struct Options {
 
 /// Prints the listing, and returns what it offers.
 pub async fn run(location: &Location, options: Options) -> Result<Inventory, Error> {
-    let mut archive = Archive::open_continuous(location).await?;
+    let mut archive = Archive::open(location).await?;
     archive.read_all(!options.quick).await?;
     let inventory = archive.inventory();
     location.env.say(&if options.json { as_json(&archive, &inventory) } else { as_text(&archive, &inventory) });
@@ -79,7 +79,9 @@ fn as_text(archive: &Archive, inventory: &Inventory) -> String {
     for folder in archive.unfinished() {
         out += &format!("{}: unfinished\n", plain(folder));
     }
-    out += &format!("{} of changes\n", counted(archive.files.segments.len() as u64, "segment"));
+    if archive.is_continuous {
+        out += &format!("{} of changes\n", counted(archive.files.segments.len() as u64, "segment"));
+    }
     for line in archive.damage() {
         out += &format!("DAMAGED: {line}\n");
     }

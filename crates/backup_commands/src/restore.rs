@@ -271,6 +271,7 @@ async fn restore_hardened_only(
     }
     administrator.publish().await?;
     load(nodes, source, (backup, 0), Some(topology), &|_| ()).await?;
+    require(nodes, nodes.to_members(&Request::Mark(Mark { backup, parts: Mark::COMPLETE }))).await?;
     nodes.env.say(&format!("{}{}the restore is complete\n", summary(&source.full), source.description()));
     Ok(())
 }

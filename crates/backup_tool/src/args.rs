@@ -38,7 +38,7 @@ pub(crate) enum Action {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Read a continuous backup, and show which tables and times it can restore.
+    /// Read a backup, and show which tables and times it can restore.
     List(ListArgs),
     /// Delete the parts of a continuous backup that only older times need.
     Prune(PruneArgs),

@@ -1,10 +1,11 @@
 //! The requests of `accordd check` on the client port. They need cluster version 5.
 
 use crate::{Progress, Report};
+use protocol::message::Service;
 use serde::{Deserialize, Serialize};
 
 /// The kind and version bytes that start a [`Request`], and a [`crate::Record`] on a peer link. MessagePack follows.
-pub const PREFIX: [u8; 2] = [0xd4, 1];
+pub const PREFIX: [u8; 2] = Service::Check.prefix(1);
 
 /// A request. A connection has at most one check.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

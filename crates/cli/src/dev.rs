@@ -285,6 +285,8 @@ async fn announce(
         let (running, lines) = args.hardened.start(&dir.join(CONFIG_FILE)).await?;
         *gateway = Some(running);
         layout += &lines;
+    } else if dir.join(hardened::KEY_FILE).exists() {
+        layout += "gateway  none; pass --hardened to start it\n";
     }
     let clients = Vec::from_iter(reports.iter().map(|report| report.client_address.to_string())).join(", ");
     let console = first.metrics_address.map(|address| format!("console  http://{address}/console\n"));

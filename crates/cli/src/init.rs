@@ -137,7 +137,7 @@ fn advice(out: &Path, machines: &[Machine]) -> String {
          Copy each node's folder to its machine, and run there:\n  accordd serve --config {CONFIG_FILE}\n\n\
          Then, in {0}:\n  accordd status --config {CONFIG_FILE} --user admin --password-file {PASSWORD_FILE}\n  \
          accordd cql --config {CONFIG_FILE} --user admin --password-file {PASSWORD_FILE}\n\n\
-         Once the cluster is healthy, delete {PASSWORD_FILE} on the nodes.\n",
+         Once the cluster is healthy, delete {PASSWORD_FILE} on the nodes, unless you make them hardened_only.\n",
         admin.display()
     );
     text

@@ -11,6 +11,7 @@ mod feed;
 mod gateway;
 mod hardened;
 mod health;
+mod help;
 mod import;
 mod init;
 mod journal;

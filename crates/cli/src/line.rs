@@ -3,7 +3,7 @@
 //! Exit code 0 means success, 1 a failure, and 2 invalid arguments or configuration. Some sub-commands define other
 //! codes in their help.
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use node::Error;
 use std::process::ExitCode;
 
@@ -83,7 +83,8 @@ enum Command {
 
 /// Parses the command line and runs its sub-command.
 pub fn main() -> ExitCode {
-    let line = Line::parse();
+    let matches = crate::help::grouped(Line::command()).get_matches();
+    let line = Line::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run(&line.command) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
@@ -134,6 +135,21 @@ mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
         Line::command().debug_assert();
+    }
+
+    #[test]
+    fn the_help_lists_each_command_once() {
+        let help = crate::help::grouped(Line::command()).render_help().to_string();
+        let list = help.split("\n\n").find(|part| part.starts_with("Commands:")).expect("a list of commands");
+        let rows = list.lines().filter_map(|row| row.strip_prefix("  "));
+        let mut listed = Vec::from_iter(rows.filter_map(|row| row.split(' ').next()));
+        let mut line = Line::command();
+        line.build();
+        let visible = line.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut commands = Vec::from_iter(visible.map(clap::Command::get_name));
+        listed.sort_unstable();
+        commands.sort_unstable();
+        assert_eq!(listed, commands);
     }
 
     #[test]

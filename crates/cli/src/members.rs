@@ -117,6 +117,13 @@ struct Contacts {
 /// [`Error::Config`] for an invalid file or option, [`Error::Failed`] if no node answers or the change is refused.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let config = args.config.as_deref().map(Config::read).transpose()?;
+    if config.as_ref().is_some_and(|config| config.quorum.hardened_only) {
+        return Err(Error::Failed(
+            "the members of a hardened_only cluster are the nodes in its files: change all files, restart the nodes one \
+             at a time, and use `accordd hardened move`; `accordd status --wide` lists the nodes"
+                .to_owned(),
+        ));
+    }
     let add =
         |id: u32, state| joining(config.as_ref(), NodeId(id), state).map(|member| Change::Add(NodeId(id), member));
     // Each change comes with the state in which its node ends.

@@ -1,6 +1,7 @@
 //! `accordd serve`: runs one node until it receives a signal.
 
 mod lost;
+mod reloads;
 
 use super::OK;
 use node::Error;
@@ -8,6 +9,8 @@ use node::{
     ConfigFile, HardenedOnly, Node, NodeSetup, abort_on_panic, arm_fallback, disarm_fallback, fall_back,
     fallback_reason, keep_tls_current, stop_process,
 };
+use reloads::Reloads;
+use sd_notify::NotifyState;
 use settings::Config;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -34,6 +37,9 @@ pub(crate) struct Args {
     /// not use it where a disk may fail to be mounted.
     #[arg(long)]
     pub rebuild_if_lost: bool,
+    /// Reload the configuration whenever its file changes, as on SIGHUP.
+    #[arg(long, env = "ACCORDD_WATCH_CONFIG")]
+    pub watch_config: bool,
     /// Format of the log on standard error.
     #[arg(long, value_enum, value_name = "FORMAT", env = "ACCORDD_LOG_FORMAT", default_value_t)]
     pub log_format: node::logging::LogFormat,
@@ -49,6 +55,8 @@ pub(crate) struct Args {
 /// # Errors
 /// [`Error::Config`] for an invalid configuration or keys, [`Error::Failed`] for an unusable port or directory.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
+    // A SIGHUP that comes during the start or a rebuild is served afterwards.
+    let reloads = Reloads::listen(args.watch_config.then_some(&args.config))?;
     node::logging::start_as(args.log_format, "info");
     let mut config = Config::read(&args.config)?;
     let id = config.choose_node(args.node)?;
@@ -63,7 +71,8 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let setup =
         NodeSetup { interceptor: args.misbehave.then(|| Box::new(sim::hardened::Forger::default()) as _), ..setup };
     let system = actix::System::new();
-    let ended = system.block_on(serve(ConfigFile::new(&args.config, &setup), setup, args.rebuild_if_lost));
+    let file = ConfigFile::new(&args.config, &setup);
+    let ended = system.block_on(serve(file, reloads, setup, args.rebuild_if_lost));
     // Dropping the runtime would wait for pending DNS lookups, whose results are no longer needed.
     std::mem::forget(system);
     ended
@@ -96,15 +105,15 @@ impl Running {
         })
     }
 
-    /// Reloads the configuration at each signal. It never returns.
-    async fn follow(&self, mut file: ConfigFile, mut signals: Signal) {
-        while signals.recv().await.is_some() {
+    /// Reloads the configuration at each request. Never returns.
+    async fn follow(&self, mut file: ConfigFile, mut reloads: Reloads) {
+        loop {
+            reloads.next().await;
             match self {
-                Self::Whole(node) => file.reload(|config| node.reconfigure(config)).await,
-                Self::HardenedOnly(node) => file.reload(|config| node.reconfigure(config)).await,
+                Self::Whole(node) => node.set_file_state(file.reload(|config| node.reconfigure(config)).await),
+                Self::HardenedOnly(node) => node.set_file_state(file.reload(|config| node.reconfigure(config)).await),
             }
         }
-        std::future::pending().await
     }
 
     async fn removed(&self) {
@@ -122,19 +131,21 @@ impl Running {
     }
 }
 
-async fn serve(file: ConfigFile, setup: NodeSetup, rebuilds: bool) -> Result<u8, Error> {
+async fn serve(file: ConfigFile, reloads: Reloads, setup: NodeSetup, rebuilds: bool) -> Result<u8, Error> {
     let listen = |kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     let hangup = listen(SignalKind::hangup())?;
     if let Some(tls) = setup.tls.clone() {
         tokio::spawn(keep_tls_current(tls, setup.config.tls.reload_period, hangup));
     }
-    // A signal that comes during the start is served afterwards.
-    let reloads = listen(SignalKind::hangup())?;
     let node = tokio::select! {
         node = Running::start(setup, rebuilds) => node?,
         () = either(&mut terminate, &mut interrupt) => return Ok(OK),
     };
+    // A node becomes ready for clients only with its peers, whose start must not wait for this one's.
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+        warn!("cannot tell systemd that the node has started: {error}");
+    }
     tokio::select! {
         () = either(&mut terminate, &mut interrupt) => {}
         () = node.follow(file, reloads) => {}

@@ -28,12 +28,16 @@ use safe_to_stop::StopCheck;
 use serde::Serialize;
 use settings::Config;
 use sites::CriticalSite;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A clock offset above this is reported as a problem. A node that has just restarted may appear ahead by half of a 2.5
 /// s clock reservation.
 const CLOCK_US: i64 = 1_500_000;
+
+/// What every release says about a link whose two ends derive different keys.
+const WRONG_KEY: &str = "does not hold the key of its identity record";
 
 /// Options of `status`.
 #[derive(Debug, Clone, clap::Args)]
@@ -48,6 +52,9 @@ pub(crate) struct Args {
     /// Print one JSON object instead of tables.
     #[arg(long)]
     pub json: bool,
+    /// Show the figures of each node, also for a healthy cluster on a terminal.
+    #[arg(long, conflicts_with_all = ["json", "safe_to_stop"])]
+    pub wide: bool,
     /// Timeout for each node, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
     pub timeout: u64,
@@ -102,6 +109,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         Some(config) => (config.cluster.name.clone(), config.topology()?, targets(&config, &args.security)?),
         None => runtime.block_on(discover(args))?,
     };
+    let is_brief = !args.wide && std::io::stdout().is_terminal();
     loop {
         let query = |targets: &mut _| runtime.block_on(query_all(targets, Duration::from_secs(args.timeout)));
         let mut nodes = query(&mut targets);
@@ -123,6 +131,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         }
         let text = match args.json {
             true => serde_json::to_string_pretty(&report).map(|text| text + "\n"),
+            false if is_brief && report.level == Level::Well => Ok(screen::brief(&report)),
             false => Ok(screen::screen(&report)),
         };
         let text = text.map_err(|error| Error::Failed(format!("status: {error}")))?;
@@ -291,10 +300,7 @@ impl Report {
             if !node.ready {
                 problems.push(node.describe_unready());
             }
-            for peer in node.peers.iter().filter(|peer| !peer.connected && self.is_up(peer.id)) {
-                let why = peer.failure.as_deref().unwrap_or("no reason known");
-                problems.push(format!("node {id} has no link to node {}: {why}", peer.id));
-            }
+            problems.extend(self.missing_links(node));
             if let Some(us) = self.clock_offset_us(id).filter(|us| us.abs() > CLOCK_US) {
                 problems.push(format!("the clock of node {id} is {us} us from the others'"));
             }
@@ -313,6 +319,23 @@ impl Report {
         }
         // A lying node must not write control characters to the operator's terminal.
         problems.iter().map(|line| line.replace(char::is_control, " ")).collect()
+    }
+
+    fn missing_links(&self, node: &NodeStatus) -> Vec<String> {
+        let id = node.id;
+        let unlinked = Vec::from_iter(node.peers.iter().filter(|peer| !peer.connected && self.is_up(peer.id)));
+        // Each end of such a link blames the other's key, so only the links among the others tell which is wrong.
+        let has_other_key = |peer: &&Peer| peer.failure.as_ref().is_some_and(|why| why.contains(WRONG_KEY));
+        let has_link = |node: &NodeStatus| node.peers.iter().any(|peer| peer.connected);
+        if !has_link(node) && unlinked.iter().any(has_other_key) && self.nodes.iter().any(has_link) {
+            let cure = "restart it with its current key and identity files";
+            return vec![format!("node {id} runs with a key that the other nodes do not accept: {cure}")];
+        }
+        let describe = |peer: &&Peer| {
+            let why = peer.failure.as_deref().unwrap_or("no reason known");
+            format!("node {id} has no link to node {}: {why}", peer.id)
+        };
+        unlinked.iter().map(describe).collect()
     }
 
     fn is_up(&self, id: u32) -> bool {
@@ -455,6 +478,20 @@ mod tests {
         assert_eq!(problems.len(), 3, "{problems:?}");
         assert!(problems[1].contains("journal of node 1 holds 950 of 1000") && problems[2].contains("for 20 s"));
         assert!(problems[0].starts_with("node 2 has no link to node 1"), "{problems:?}");
+    }
+
+    #[test]
+    fn a_node_with_a_replaced_key_does_not_blame_the_others() {
+        let mut nodes = vec![node(1), node(2), node(3)];
+        for node in &mut nodes {
+            for peer in node.peers.iter_mut().filter(|peer| peer.id == 1 || node.id == 1) {
+                peer.connected = false;
+                peer.failure = Some(format!("node {} {WRONG_KEY}", peer.id));
+            }
+        }
+        let problems = report(nodes).problems;
+        assert!(problems[0].starts_with("node 1 runs with a key that the other nodes do not accept"), "{problems:?}");
+        assert!(problems[1..].iter().all(|line| line.ends_with(&format!("node 1 {WRONG_KEY}"))), "{problems:?}");
     }
 
     #[test]

@@ -2,11 +2,12 @@
 
 use crate::Register;
 use cql_txn::program::Awaited;
+use protocol::message::Service;
 use protocol::{Bytes, Distances, Epoch, Micros, StoreReport};
 use serde::{Deserialize, Serialize};
 
 /// The kind and version bytes that start a [`Message`] on a peer link.
-pub const PREFIX: [u8; 2] = [0xd1, 1];
+pub const PREFIX: [u8; 2] = Service::Cluster.prefix(1);
 
 /// How much of its journal or memory a node has used for transactions that it cannot garbage-collect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]

@@ -19,6 +19,9 @@ const NAME_MAX: usize = 64;
 /// No other client can have this name.
 const CUSTODIAN_NAME: &str = "(administrator)";
 
+/// A policy lists this many of the most recently retired keys.
+const RETIRED_KEYS_MAX: usize = 256;
+
 /// The next policy, before it is signed.
 #[derive(Clone, Debug)]
 pub struct Draft {
@@ -58,16 +61,21 @@ impl Draft {
     }
 
     /// The tables, clients and grants of `policy` on the members of this draft, with an epoch above `epoch`. A key that
-    /// `policy` has revoked stays so. Fails if there are too few members.
+    /// `policy` has revoked or retired is revoked. Fails if there are too few members.
     pub fn taking_over(self, policy: &Policy, epoch: u64) -> Result<Self, String> {
         let mut draft = Self::after(policy);
         let count = self.body.members.len();
         if let Some(rules) = draft.body.tables.values().find(|rules| usize::from(rules.replicas) > count) {
             return Err(format!("a table has {} replicas, but there are only {count} nodes", rules.replicas));
         }
-        draft.body.members = self.body.members;
+        for old in std::mem::replace(&mut draft.body.members, self.body.members).into_values() {
+            if old.until == 0 && draft.body.members.values().all(|member| member.keys != old.keys) {
+                draft.retire(old.keys);
+            }
+        }
         for member in draft.body.members.values_mut() {
-            if policy.members().values().any(|old| old.until == 0 && old.keys == member.keys) {
+            let is_retired = policy.body().placement.retired_keys.contains(&member.keys);
+            if is_retired || policy.members().values().any(|old| old.until == 0 && old.keys == member.keys) {
                 member.until = 0;
             }
         }
@@ -88,6 +96,9 @@ impl Draft {
             "a table's version is an epoch that has been reached, so that no later change repeats it"
         );
         self.body.placement.sites = self.signed_sites();
+        if !self.may_place {
+            self.body.placement.retired_keys.clear();
+        }
         let message = self.body.into_message(&self.schema);
         let signed = [&admin.sign(&message), &message[..]].concat();
         if signed.len() > POLICY_MAX {
@@ -130,6 +141,15 @@ impl Draft {
             && let Some(created) = next.keyspaces.get_mut(keyspace).and_then(|of| of.tables.get_mut(&table.name))
         {
             created.make_serial();
+        }
+        if let Ddl::CreateKeyspace { .. } = ddl {
+            for keyspace in next.keyspaces.values().filter(|of| !self.schema.keyspaces.contains_key(&of.name)) {
+                if keyspace.replication.factor < REPLICAS_MIN {
+                    let name = &keyspace.name;
+                    warnings
+                        .push(format!("keyspace {name} can have no table, because that needs {REPLICAS_MIN} replicas"));
+                }
+            }
         }
         let mut tables = BTreeMap::new();
         for (keyspace, table) in next.tables() {
@@ -265,8 +285,20 @@ impl Draft {
     /// Replaces the keys, address or validity of a member.
     pub fn set_member(&mut self, node: NodeId, member: Member) -> Result<(), String> {
         let known = self.body.members.get_mut(&node).ok_or_else(|| format!("node {} is not a member", node.0))?;
-        *known = Member { token: known.token, ..member };
+        let is_replaced = known.keys != member.keys;
+        let old = std::mem::replace(known, Member { token: known.token, ..member });
+        if is_replaced {
+            self.retire(old.keys);
+        }
         self.change(None, |_| {})
+    }
+
+    fn retire(&mut self, keys: Bytes) {
+        let retired = &mut self.body.placement.retired_keys;
+        if !retired.contains(&keys) {
+            retired.push(keys);
+        }
+        retired.drain(..retired.len().saturating_sub(RETIRED_KEYS_MAX));
     }
 
     /// Begins to add a member, remove one, or both. A new member takes the token of the leaving one, or else halves the
@@ -315,8 +347,11 @@ impl Draft {
 
     /// Ends the move. Every correct member must have received its rows.
     pub fn end_move(&mut self) {
-        if let Some(node) = self.body.moving.take().and_then(|moving| moving.leaving) {
-            self.body.members.remove(&node);
+        let leaving = self.body.moving.take().and_then(|moving| moving.leaving);
+        if let Some(member) = leaving.and_then(|node| self.body.members.remove(&node))
+            && member.until == 0
+        {
+            self.retire(member.keys);
         }
         self.end_step();
     }

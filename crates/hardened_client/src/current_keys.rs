@@ -94,6 +94,15 @@ impl CurrentKeys {
         })
     }
 
+    /// The members that report no identity of `node`, and so have no link to it.
+    pub fn lacking_link_to(&self, node: NodeId) -> Vec<NodeId> {
+        let lacks = |(id, member): (&NodeId, &Member)| {
+            let report = self.reports.signed(*id, &PublicKeys::decode(&member.keys).ok()?)?;
+            (!report.serials.contains_key(&node.0)).then_some(*id)
+        };
+        self.survey.members().iter().filter_map(lacks).collect()
+    }
+
     /// Fails if the members that have not reported could hide the replacement of a key.
     pub fn check_reports(&self) -> Result<(), String> {
         if self.reports.is_empty() && !self.survey.has_version(ClusterVersion::V5) {

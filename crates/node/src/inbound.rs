@@ -1,7 +1,9 @@
 //! Decodes the peers' verified frames, and passes their messages to a worker's switch or to the node's services.
 
+mod sharing;
+
 use crate::health::REFUSAL_PREFIX;
-use crate::links::forwarding::{self, Envelope};
+use crate::links::forwarding::Envelope;
 use crate::observability::console::CONSOLE_PREFIX;
 use crate::storage::row_limit;
 use crate::workers::switch::route_and_run;
@@ -9,8 +11,10 @@ use crate::workers::{Services, ToWorker, Worker};
 use auth::{Party, Verified};
 use cluster::Input;
 use protocol::codec::Header;
-use protocol::message::{Message, Reply, ReplyVerb};
+use protocol::message::{Message, Reply, ReplyVerb, Service};
 use protocol::{Epoch, GROUP_MAX, NodeClock, NodeId, codec};
+use sharing::Sharing;
+use std::cell::RefCell;
 use std::rc::Rc;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
@@ -21,18 +25,19 @@ pub(crate) struct InboundHandler {
     worker: Rc<Worker>,
     /// Set on the first worker, which also accepts the connections.
     node: Option<Rc<dyn Services>>,
+    sharing: RefCell<Sharing>,
 }
 
 /// The kinds of message that go to [`Services::take_message`], beside those about the metadata.
 const SERVICE_PREFIXES: &[&[u8]] = &[&REFUSAL_PREFIX, &check::wire::PREFIX, &CONSOLE_PREFIX];
 
-/// With this many workers, the one that reads a peer's connection would limit the node if it also decoded and routed
-/// all its messages. With fewer, that costs less than passing them to another thread.
-const SHARING_WORKERS_MIN: usize = 8;
-
 impl InboundHandler {
-    pub(crate) fn new(worker: Rc<Worker>, node: Rc<dyn Services>) -> Self {
-        Self { worker, node: Some(node) }
+    pub(crate) fn new(worker: &Rc<Worker>, node: Rc<dyn Services>) -> Self {
+        Self { node: Some(node), ..Self::on(worker) }
+    }
+
+    fn on(worker: &Rc<Worker>) -> Self {
+        Self { worker: Rc::clone(worker), node: None, sharing: RefCell::default() }
     }
 
     /// Runs `task` on the first worker.
@@ -52,11 +57,12 @@ impl InboundHandler {
     }
 
     fn shares_requests(&self) -> bool {
-        self.worker.workers.handles.len() >= SHARING_WORKERS_MIN
+        self.worker.workers.handles.len() >= sharing::WORKERS_MIN
+            && self.sharing.borrow_mut().pays(self.worker.time.now().mono, sharing::thread_cpu_time)
     }
 
     /// Passes each message to the worker that its id selects, which decodes and routes it. The requests of one
-    /// transaction stay in order, and a reply arrives on the thread of its coordinator.
+    /// transaction stay in order, except when the sharing ends, and a reply arrives on the thread of its coordinator.
     fn share(&self, from: NodeId, epoch: Epoch, messages: &[(Header, &[u8])]) {
         let handles = &self.worker.workers.handles;
         let mut shares: Vec<Vec<Vec<u8>>> = vec![Vec::new(); handles.len()];
@@ -65,7 +71,7 @@ impl InboundHandler {
         }
         for (handle, share) in handles.iter().zip(shares).filter(|(_, share)| !share.is_empty()) {
             handle.send(ToWorker::Run(Box::new(move |worker| {
-                let handler = Self { worker: Rc::clone(worker), node: None };
+                let handler = Self::on(worker);
                 let size: usize = share.iter().map(Vec::len).sum();
                 let decoded = share.into_iter().filter_map(|bytes| handler.decode(from, &bytes)).collect();
                 handler.route(from, epoch, size, decoded);
@@ -120,7 +126,8 @@ impl Inbound for InboundHandler {
     }
 
     async fn processed(&self, bytes: usize) {
-        if self.shares_requests() {
+        // Messages that were shared earlier may still wait.
+        if self.worker.workers.handles.len() >= sharing::WORKERS_MIN {
             self.await_shares().await;
         }
         self.worker.workers.processed().await;
@@ -136,7 +143,7 @@ impl Inbound for InboundHandler {
             return Some(connection);
         }
         handles[index].send(ToWorker::Run(Box::new(|worker| {
-            let handler = Self { worker: Rc::clone(worker), node: None };
+            let handler = Self::on(worker);
             spawn_local(async move { connection.serve_here(&handler).await });
         })));
         None
@@ -164,7 +171,7 @@ impl Inbound for InboundHandler {
 impl InboundHandler {
     /// Returns the message if it is one of `from`. If `from` only forwards it, it is taken here as one of its origin.
     fn unwrap<'m>(&self, from: NodeId, bytes: &'m [u8]) -> Option<&'m [u8]> {
-        if bytes.first() != forwarding::PREFIX.first() {
+        if Service::of(bytes) != Some(Service::Forwarding) {
             return Some(bytes);
         }
         let view = &self.worker.view;
@@ -188,45 +195,54 @@ impl InboundHandler {
         let mut others = Vec::new();
         let mut shared = Vec::new();
         let votes = !self.worker.admission.is_hardened_only(from);
+        let shares = self.shares_requests();
         for bytes in all {
+            self.worker.handle().counters().count_received(bytes);
             if self.worker.quorum.takes(from, epoch, bytes) {
                 continue;
             }
-            if bytes.first() == cluster::time::PREFIX.first() {
-                if votes && let Some(reply) = self.worker.time.on_message(from, bytes) {
-                    // The peer repeats a probe whose reply is lost.
-                    self.worker.view.links.with(from, |link| link.try_send(&reply).is_ok());
+            match Service::of(bytes) {
+                Some(Service::Detector) => {
+                    self.worker.view.detection.on_probe(self.worker.time.now().mono, from, bytes)
                 }
-            } else if bytes.first() == cluster::detector::PREFIX.first() {
-                self.worker.view.detection.on_probe(self.worker.time.now().mono, from, bytes);
-            } else if bytes.first() == cluster::PREFIX.first() {
-                match &self.node {
+                Some(Service::Cluster) => match &self.node {
                     Some(node) => node.take_message(from, bytes),
                     None => others.push(bytes.to_vec()),
+                },
+                Some(Service::Notice) if row_limit::is_notice(bytes) => {
+                    self.worker.quorum.row_limit.take(from, !votes, bytes);
                 }
-            } else if votes && bytes.starts_with(&cql_txn::program::contention::PREFIX) {
-                self.worker.claims.take(from, bytes);
-            } else if row_limit::is_notice(bytes) {
-                self.worker.quorum.row_limit.take(from, !votes, bytes);
-            } else if votes && bytes.starts_with(&cql_server::PORT_PREFIX) {
-                self.worker.port.take_message(from, bytes);
-            } else if votes && SERVICE_PREFIXES.iter().any(|prefix| bytes.starts_with(prefix)) {
-                let message = bytes.to_vec();
-                self.on_node(move |node| node.take_message(from, &message));
-            } else if votes {
-                if self.shares_requests()
-                    && let Some(header) = Header::peek(bytes)
-                {
-                    shared.push((header, bytes));
-                    continue;
-                }
-                size += bytes.len();
-                match self.decode(from, bytes) {
-                    Some(Message::Reply(page @ Reply { verb: ReplyVerb::EntriesFetched(_), .. })) => {
-                        self.on_node(move |node| node.tell_agent(Input::Reply(from, page)));
+                // A peer that serves only hardened tables may lie, so nothing else of it counts.
+                _ if !votes => {}
+                Some(Service::Time) => {
+                    if let Some(reply) = self.worker.time.on_message(from, bytes) {
+                        // The peer repeats a probe whose reply is lost.
+                        self.worker.view.links.with(from, |link| link.try_send(&reply).is_ok());
                     }
-                    Some(message) => messages.push(message),
-                    None => {}
+                }
+                Some(Service::Claims) if bytes.starts_with(&cql_txn::program::contention::PREFIX) => {
+                    self.worker.claims.take(from, bytes);
+                }
+                Some(Service::Requests) if bytes.starts_with(&cql_server::PORT_PREFIX) => {
+                    self.worker.port.take_message(from, bytes);
+                }
+                Some(_) if SERVICE_PREFIXES.iter().any(|prefix| bytes.starts_with(prefix)) => {
+                    let message = bytes.to_vec();
+                    self.on_node(move |node| node.take_message(from, &message));
+                }
+                _ => {
+                    if shares && let Some(header) = Header::peek(bytes) {
+                        shared.push((header, bytes));
+                        continue;
+                    }
+                    size += bytes.len();
+                    match self.decode(from, bytes) {
+                        Some(Message::Reply(page @ Reply { verb: ReplyVerb::EntriesFetched(_), .. })) => {
+                            self.on_node(move |node| node.tell_agent(Input::Reply(from, page)));
+                        }
+                        Some(message) => messages.push(message),
+                        None => {}
+                    }
                 }
             }
         }

@@ -50,7 +50,7 @@ pub use error::Error;
 pub use health::verdict;
 pub use peers::admission::is_lost_directory;
 pub use quorum_service::probe_hints;
-pub use setup::NodeSetup;
+pub use setup::{FileState, NodeSetup};
 pub use setup::{read_key, read_secrets};
 pub use sites::{configured_sites, misplaced_warning};
 pub use startup::hardened_only::{HardenedOnly, arm_fallback, disarm_fallback, fall_back, fallback_reason};

@@ -43,6 +43,18 @@ pub struct NodeSetup {
     pub probe: Option<PathBuf>,
 }
 
+/// How the configuration file compared with the running node at the last reload.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum FileState {
+    /// The node runs with the settings of the file.
+    #[default]
+    Applied,
+    /// The file has the settings that are listed here, which only a restart applies.
+    NeedsRestart(String),
+    /// The file is invalid for this reason, so a restart would fail.
+    Invalid(String),
+}
+
 impl NodeSetup {
     /// Loads the key files named in `config`. The error names any file that is missing, malformed, expired or from
     /// another cluster. The setup's configuration is fitted to the node's memory.

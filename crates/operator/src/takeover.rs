@@ -44,7 +44,8 @@ impl<'c> Takeover<'c> {
         };
         for node in policy.members().keys().filter(|node| policy.is_revoked(**node)) {
             eprintln!(
-                "warning: the key of node {0} stays revoked; run `accordd keys replace {0}` after the restore",
+                "warning: the key of node {0} stays revoked, because it was revoked or replaced before the backup; run \
+                 `accordd keys replace {0} --now` and `accordd hardened renew-node {0}` after the restore",
                 node.0
             );
         }

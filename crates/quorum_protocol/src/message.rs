@@ -2,12 +2,12 @@
 
 use crate::hardened::{Attestation, Order};
 use crate::merkle::Page;
-use protocol::message::{EntryPosition, KeysListed, ListKeys, RangeRead, ReadRange};
+use protocol::message::{EntryPosition, KeysListed, ListKeys, RangeRead, ReadRange, Service};
 use protocol::{Bytes, Entry, Epoch, Key, NodeId, NodeSet, Range};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The kind and version bytes that start a [`Message`] on a peer link. Accord's messages have other kinds.
-pub const PREFIX: [u8; 2] = [0xd0, 1];
+pub const PREFIX: [u8; 2] = Service::QuorumTables.prefix(1);
 
 /// Why a node refuses a request that it cannot decode, such as one of a later release.
 pub const MALFORMED: &str = "the request is malformed";

@@ -87,6 +87,9 @@ spec:
             - name: ACCORDD_NODE
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            {{- if .Values.reload }}
+            - { name: ACCORDD_WATCH_CONFIG, value: "true" }
+            {{- end }}
           ports:
             - { name: cql, containerPort: 9042 }
             - { name: peers, containerPort: 7000 }

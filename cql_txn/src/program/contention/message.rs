@@ -1,10 +1,11 @@
 //! What the nodes tell each other about their claims.
 
 use super::{Claim, Owner};
+use protocol::message::Service;
 use serde::{Deserialize, Serialize};
 
 /// The first bytes of a message: its service, and its format. MessagePack follows.
-pub const PREFIX: [u8; 2] = [0xd8, 1];
+pub const PREFIX: [u8; 2] = Service::Claims.prefix(1);
 
 /// A message between the [`super::Claims`] of two nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -16,7 +16,7 @@ pub(super) const NODES: u16 = 4;
 /// Offset of the gateway's port from the client port of the first node.
 const GATEWAY_PORT_STEP: u16 = 100;
 
-const KEY_FILE: &str = "app.key";
+pub(super) const KEY_FILE: &str = "app.key";
 const GRANT_DAYS: u64 = 36_500;
 
 const SCHEMA: [&str; 2] = [

@@ -15,7 +15,7 @@ use operator::Confirm;
 use operator::{Administrator, Current, administrator_of, read_saved, save_policy};
 use protocol::{Micros, NodeId};
 use quorum::hardened::placement::Sites;
-use quorum::hardened::{Command, Draft, Member, Plan, Policy};
+use quorum::hardened::{Command, Draft, Member, Plan, Policy, faults_tolerated};
 use settings::Config;
 use std::fs::File;
 use std::io::{self};
@@ -205,6 +205,9 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
             let mut draft = current.draft()?;
             let setting = Setting { now, allows_freezing: survey.allows_freezing() };
             let entering = action.entering_node().map(|node| current.member(node)).transpose()?;
+            if let Action::Move { to: Some(node), .. } = action {
+                check_linked(admin, &current, NodeId(*node))?;
+            }
             let key_file = change(admin, &mut draft, action, setting, entering).map_err(Error::Config)?;
             let policy = draft.sign(&admin.secret).map_err(Error::Config)?;
             if policy.needs_version_3() && !survey.allows_version_3() {
@@ -257,6 +260,22 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
         say(&format!("the revocation is complete; countersigned {copied} writes\n"));
     } else if was_frozen {
         eprintln!("warning: a revocation has not ended; run `accordd hardened publish`");
+    }
+    Ok(())
+}
+
+/// A move to a node that the members do not know cannot end until they do. On a cluster without Accord that takes restarts,
+/// which are unsafe during the move.
+fn check_linked(admin: &Administrator<'_>, current: &Current<'_>, node: NodeId) -> Result<(), Error> {
+    let unlinked = Vec::from_iter(current.keys.lacking_link_to(node).iter().map(|member| member.0.to_string()));
+    let finding = format!("nodes {} do not know node {}", unlinked.join(", "), node.0);
+    // One of them may lie, and must not keep the move from replacing it.
+    if admin.config.quorum.hardened_only && unlinked.len() > faults_tolerated(current.keys.survey.members().len()) {
+        let cure = "add it to their files, and restart them one at a time";
+        return Err(Error::Failed(format!("nothing was changed: {finding}; {cure}")));
+    }
+    if !unlinked.is_empty() {
+        eprintln!("warning: {finding}; the move cannot end until they do");
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
     let unable = ids(|_| true).without(&able);
     is_stopped &= !nodes.iter().any(|node| node.ready && has_noticed(node, &unable));
     // The ring shows neither copysets nor racks, so its estimate counts only until the nodes' own lists are current.
-    let ready = || nodes.iter().filter(|node| node.ready);
+    let ready = || nodes.iter().filter(|node| node.ready && !is_cut_off(node, nodes));
     if ready().all(|node| has_noticed(node, &unable)) && ready().any(|node| !node.critical.is_empty()) {
         critical = NodeSet::default();
     }
@@ -59,6 +59,15 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
         (false, next) => format!("{before}losing node {} stops writes", either(next)),
     };
     Risk { is_stopped, next, text }
+}
+
+/// Whether `node` reaches none of the others, while some of those reach each other. Its verdict then says nothing about
+/// them. Only a node without Accord is ready in that state.
+fn is_cut_off(node: &NodeStatus, nodes: &[NodeStatus]) -> bool {
+    let is_alone = |node: &NodeStatus| {
+        node.problems.iter().filter(|problem| problem.is(Condition::NodeDown)).count() + 1 >= nodes.len()
+    };
+    is_alone(node) && nodes.iter().any(|other| other.ready && !is_alone(other))
 }
 
 /// Names the writes that are stopped although most nodes are `able` to take them.

@@ -8,7 +8,25 @@ use std::fmt::Write;
 /// Length in seconds of the window of the last-minute counters.
 const MINUTE_S: f64 = 60.0;
 
+/// The summary, and the load of all nodes together.
+pub(super) fn brief(report: &Report) -> String {
+    let figures = || report.nodes.iter().filter_map(|node| node.figures.as_ref());
+    let applied: i64 = figures().flat_map(|figures| figures.last_minute.values()).sum();
+    let failed: i64 = figures().map(|figures| figures.last_minute_failed).sum();
+    let mut text = summary(report);
+    let _ = write!(text, "last minute: {:.1} transactions a second, {failed} failed", applied as f64 / MINUTE_S);
+    if let Some(p99) = figures().filter_map(|figures| figures.p99_us).max() {
+        let _ = write!(text, ", p99 {} on the slowest node", time(Some(p99)));
+    }
+    text + "\n`accordd status --wide` shows each node\n"
+}
+
+/// The summary, and the tables with the figures of each node.
 pub(super) fn screen(report: &Report) -> String {
+    summary(report) + &tables(report)
+}
+
+fn summary(report: &Report) -> String {
     let Report { cluster, nodes, up, down, level, .. } = report;
     let mut text = format!("cluster {cluster:?}: {up} up, {down} down; {}\n", level.name());
     let _ = writeln!(text, "writes: {}", report.writes.text);
@@ -42,6 +60,12 @@ pub(super) fn screen(report: &Report) -> String {
     for warning in &report.warnings {
         let _ = writeln!(text, "warning: {warning}");
     }
+    text
+}
+
+fn tables(report: &Report) -> String {
+    let nodes = &report.nodes;
+    let mut text = String::new();
     let _ = writeln!(
         text,
         "\n{:>4}  {:<9} {:>7} {:>6} {:>6} {:>6} {:>6} {:>9} {:>9} {:>7} {:>6} {:>7} {:>7} {:>9}",

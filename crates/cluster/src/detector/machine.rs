@@ -3,14 +3,18 @@
 use super::history::{Episodes, Peak, median, times};
 use super::local::{Gauge, Local, Running};
 use super::message::{Delays, Opinion, Probe, Trouble};
-use super::peer::{GAP_MAX, Peer};
+use super::peer::{GAP_MAX, Peer, QUIET_INTERVAL};
 use super::{LASTING, TICK};
+use crate::neighbours::NEIGHBOURS_MIN;
 use protocol::{ClusterVersion, Distances, Micros, NodeId, NodeSet, Suspicions, invariant};
 use std::collections::BTreeMap;
 
 /// The interval between probes, for each [`PEERS_PER_INTERVAL`] peers. That limits a node to 320 regular probes a second.
 const INTERVAL: Micros = Micros::from_millis(50);
 const PEERS_PER_INTERVAL: usize = 16;
+
+/// A connection begins with this many probes at the usual interval, from which both ends learn their distance.
+const FIRST_PROBES: u64 = 40;
 
 /// A peer is suspected when a probe is overdue by [`TIMEOUT_FACTOR`] times the usual gap, and at least by this time.
 const TIMEOUT_MIN: Micros = Micros::from_millis(100);
@@ -62,6 +66,7 @@ pub struct PeerReport {
 pub struct Detector {
     node: NodeId,
     peers: BTreeMap<NodeId, Peer>,
+    non_neighbours: NodeSet,
     ticked_at: Option<Micros>,
     probed_at: Micros,
     /// The end of the last pause of this process.
@@ -89,6 +94,7 @@ impl Detector {
         Self {
             node,
             peers: BTreeMap::new(),
+            non_neighbours: NodeSet::new(),
             ticked_at: None,
             probed_at: Micros(0),
             resumed_at: Micros(0),
@@ -104,6 +110,11 @@ impl Detector {
             accusations: BTreeMap::new(),
             suspicions: Suspicions::default(),
         }
+    }
+
+    /// Takes the peers of [`crate::non_neighbours`].
+    pub fn set_non_neighbours(&mut self, peers: NodeSet) {
+        self.non_neighbours = peers;
     }
 
     /// Takes a peer's probe.
@@ -139,7 +150,7 @@ impl Detector {
         self.record_accusations(now);
         self.suspicions = self.form_suspicions();
         invariant!(!self.suspicions.failed.contains(self.node), "a node does not give up its own transactions");
-        if is_due { self.probe(now, connected) } else { Vec::new() }
+        if is_due { self.probe(now, version, connected) } else { Vec::new() }
     }
 
     /// The advice for this node's coordinators and stores.
@@ -263,12 +274,20 @@ impl Detector {
         let mut gaps: Vec<Micros> = self.peers.values().map(|peer| peer.gaps.get(now)).collect();
         gaps.sort_unstable();
         let lost_before = std::mem::take(&mut self.lost);
+        let accusers = self.accusers_of_quiet_peers();
         for (node, peer) in &mut self.peers {
             // The median of the other peers. With its own gaps, a peer that keeps pausing would come to look normal.
             let middle = (gaps.len() - 1) / 2;
             let others = gaps.get(middle + usize::from(peer.gaps.get(now) <= gaps[middle]));
             let usual = others.copied().unwrap_or_default().max(self.lateness.get(now));
             let timeout = times(usual, TIMEOUT_FACTOR).max(TIMEOUT_MIN);
+            match accusers.get(node) {
+                // Its neighbours have waited for the timeout already.
+                Some(NEIGHBOURS_MIN..) => peer.expect_by(now - timeout - Micros(1)),
+                // A peer that runs has noticed the trouble too, and probes at once.
+                Some(_) => peer.expect_by(now + peer.distance.get().unwrap_or_default()),
+                None => {}
+            }
             peer.judge(now, now - self.outage_ended_at, timeout);
             let Some((_, since)) = peer.suspected else { continue };
             // A timeout that has grown meanwhile does not bring a peer back.
@@ -276,6 +295,29 @@ impl Detector {
                 self.lost.insert(*node);
             }
         }
+    }
+
+    /// For each peer that probes rarely, how many others have reported it as unreachable since its last probe.
+    fn accusers_of_quiet_peers(&self) -> BTreeMap<NodeId, usize> {
+        let mut counts = BTreeMap::new();
+        let reachable = self.peers.values().filter(|peer| peer.suspected.is_none());
+        for (reported_at, probe) in reachable.filter_map(|peer| peer.last.as_ref()) {
+            for node in probe.opinion.unreachable.iter() {
+                if self.peers.get(&node).and_then(Peer::quiet_since).is_some_and(|since| since < *reported_at) {
+                    *counts.entry(node).or_default() += 1;
+                }
+            }
+        }
+        counts
+    }
+
+    /// Whether neither this node nor a peer knows of any trouble.
+    fn is_calm(&self, now: Micros) -> bool {
+        let calm = Opinion::default();
+        // After a pause, the peers may have suspected this node, and need to hear from it.
+        now >= self.resumed_at + QUIET_INTERVAL
+            && self.opinion == calm
+            && self.witnesses().all(|(_, opinion)| *opinion == calm)
     }
 
     /// This node's worst trouble, where `is_slow` tells which delays count.
@@ -375,18 +417,30 @@ impl Detector {
         is_complete.then_some(&self.suspicions.distances)
     }
 
-    fn probe(&mut self, now: Micros, connected: &NodeSet) -> Vec<(NodeId, Probe)> {
+    fn probe(&mut self, now: Micros, version: ClusterVersion, connected: &NodeSet) -> Vec<(NodeId, Probe)> {
         let delays = self.delays();
+        let interval = self.interval();
+        let may_be_quiet = version >= ClusterVersion::V6 && self.is_calm(now);
         self.probed_at = now;
         self.unreported_pause = Micros(0);
-        let probe_for = |peer: &Peer| Probe {
-            sent_at: now.0,
-            echo: peer.last.as_ref().map(|(arrived_at, probe)| (Micros(probe.sent_at) + (now - *arrived_at)).0),
-            overdue: peer.overdue(now).0,
-            delays,
-            opinion: self.opinion.clone(),
-        };
-        let recipients = self.peers.iter().filter(|(node, _)| connected.contains(**node));
-        recipients.map(|(node, peer)| (*node, probe_for(peer))).collect()
+        let mut probes = Vec::new();
+        for (node, peer) in self.peers.iter_mut().filter(|(node, _)| connected.contains(**node)) {
+            let is_quiet = may_be_quiet && self.non_neighbours.contains(*node) && peer.probes_sent >= FIRST_PROBES;
+            if is_quiet && peer.promised_at.is_some_and(|promised_at| now + interval <= promised_at) {
+                continue;
+            }
+            peer.probes_sent += 1;
+            peer.promised_at = is_quiet.then_some(now + QUIET_INTERVAL);
+            let probe = Probe {
+                sent_at: now.0,
+                echo: peer.last.as_ref().map(|(arrived_at, probe)| (Micros(probe.sent_at) + (now - *arrived_at)).0),
+                overdue: peer.overdue(now).0,
+                delays,
+                opinion: self.opinion.clone(),
+                next_in: is_quiet.then_some(QUIET_INTERVAL.0),
+            };
+            probes.push((*node, probe));
+        }
+        probes
     }
 }

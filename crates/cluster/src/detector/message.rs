@@ -1,11 +1,12 @@
 //! The probe that every node sends to each peer, from cluster version 5 on. Times are in microseconds.
 
+use protocol::message::Service;
 use protocol::{NodeId, NodeSet};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The kind and version bytes that start a [`Probe`] on a peer link.
-pub const PREFIX: [u8; 2] = [0xd5, 1];
+pub const PREFIX: [u8; 2] = Service::Detector.prefix(1);
 
 /// What is wrong with a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -83,6 +84,9 @@ pub struct Probe {
     pub(super) overdue: u64,
     pub(super) delays: Delays,
     pub(super) opinion: Opinion,
+    /// The time until the sender's next probe, if that is longer than usual. It needs cluster version 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) next_in: Option<u64>,
 }
 
 impl Probe {

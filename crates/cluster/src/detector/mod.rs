@@ -17,6 +17,11 @@
 //! for how long the recipient's own probe is overdue, so both ends notice a link that fails in one direction. It also
 //! has the sender's verdicts, and the times of its syncs, reads and workers. The limits follow the last 4 s.
 //!
+//! Nodes that are not [neighbours](crate::non_neighbours) probe each other only every 500 ms, and say so in the probe. That
+//! ends as soon as any node reports trouble, so all rules below then apply as between neighbours. A node suspects such a
+//! peer at once if two others have found it unreachable since its last probe. Only a cut between two such nodes, or the
+//! loss of a whole replica set, takes up to 600 ms to be noticed.
+//!
 //! *Unreachable:* The link is closed, or a probe in either direction is overdue by the *timeout*. That is twice the
 //! recent gaps of the other peers or the node's own lag, and at least 100 ms. The fast path does not wait for the peer,
 //! and it reads last. Its transactions are fetched from other replicas.

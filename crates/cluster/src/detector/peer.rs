@@ -12,11 +12,18 @@ const GRACE: Micros = Micros::from_secs(2);
 /// A longer gap is an outage, and says nothing about how busy the cluster is.
 pub(super) const GAP_MAX: Micros = Micros::from_secs(2);
 
+/// The interval between the probes of two nodes that are not neighbours, while no node has trouble.
+pub(super) const QUIET_INTERVAL: Micros = Micros::from_millis(500);
+
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     pub(super) is_connected: bool,
     /// When the next probe should arrive.
     expected_at: Micros,
+    /// When this node's next probe is due at the latest, if the last one has announced [`QUIET_INTERVAL`].
+    pub(super) promised_at: Option<Micros>,
+    /// The number of probes that this node has sent on this connection.
+    pub(super) probes_sent: u64,
     /// The last probe of this connection, and when it arrived.
     pub(super) last: Option<(Micros, Probe)>,
     pub(super) round_trip: Option<Micros>,
@@ -39,7 +46,7 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn on_probe(&mut self, now: Micros, interval: Micros, probe: Probe) {
-        self.expected_at = now + interval;
+        self.expected_at = now + probe.next_in.map_or(interval, |time| Micros(time).min(QUIET_INTERVAL));
         if let Some(echo) = probe.echo.filter(|echo| *echo <= now.0) {
             self.round_trip = Some(now - Micros(echo));
             self.distance.record(now, now - Micros(echo));
@@ -57,6 +64,16 @@ impl Peer {
             *self = Self { expected_at: now + GRACE, distance: self.distance, ..Self::default() };
         }
         self.is_connected = is_connected;
+    }
+
+    /// When the last probe arrived, if it has announced [`QUIET_INTERVAL`].
+    pub(super) fn quiet_since(&self) -> Option<Micros> {
+        self.last.as_ref().filter(|(_, probe)| probe.next_in.is_some()).map(|(arrived_at, _)| *arrived_at)
+    }
+
+    /// Expects the next probe no later than `time`.
+    pub(super) fn expect_by(&mut self, time: Micros) {
+        self.expected_at = self.expected_at.min(time);
     }
 
     /// Discounts a `pause` of this node, during which it could not receive.

@@ -4,12 +4,12 @@ use super::message::Opinion;
 use super::*;
 use protocol::{ClusterVersion, NodeId, NodeSet, Suspicions};
 
-/// Three detectors whose probes arrive at once. The nodes are 0, 1 and 2.
-struct Cluster {
+/// Detectors whose probes arrive at once. The nodes count from 0, and each three of them are neighbours.
+struct Cluster<const N: usize = 3> {
     now: Micros,
     version: ClusterVersion,
-    detectors: [Detector; 3],
-    locals: [Local; 3],
+    detectors: [Detector; N],
+    locals: [Local; N],
     connected: NodeSet,
     deaf: NodeSet,
     /// The probes from the first node to the second are lost.
@@ -23,12 +23,24 @@ fn nodes(ids: &[u32]) -> NodeSet {
 
 impl Cluster {
     fn new(version: ClusterVersion) -> Self {
+        Self::of_sets(version)
+    }
+}
+
+impl<const N: usize> Cluster<N> {
+    fn of_sets(version: ClusterVersion) -> Self {
+        let all = || (0..N as u32).map(NodeId);
+        let detector = |index: usize| {
+            let mut detector = Detector::new(NodeId(index as u32));
+            detector.set_non_neighbours(all().filter(|peer| peer.0 as usize / 3 != index / 3).collect());
+            detector
+        };
         let mut cluster = Self {
             now: Micros::from_secs(100),
             version,
-            detectors: [0, 1, 2].map(|id| Detector::new(NodeId(id))),
-            locals: Default::default(),
-            connected: nodes(&[0, 1, 2]),
+            detectors: std::array::from_fn(detector),
+            locals: [Local::default(); N],
+            connected: all().collect(),
             deaf: NodeSet::new(),
             stalled: None,
             probe_count: 0,
@@ -41,7 +53,7 @@ impl Cluster {
     fn run(&mut self, millis: u64, frozen: &[u32]) {
         for _ in 0..millis * 1000 / TICK.0 {
             self.now = self.now + TICK;
-            let members = nodes(&[0, 1, 2]);
+            let members: NodeSet = (0..N as u32).map(NodeId).collect();
             for from in members.without(&nodes(frozen)).iter() {
                 let local = &mut self.locals[from.0 as usize];
                 for operations in [&mut local.syncs, &mut local.workers].into_iter().filter(|one| one.oldest.0 > 0) {
@@ -62,7 +74,7 @@ impl Cluster {
         self.detectors[0].findings().iter().map(|finding| (finding.node.0, finding.trouble)).collect()
     }
 
-    fn refusals(&self) -> [Option<Trouble>; 3] {
+    fn refusals(&self) -> [Option<Trouble>; N] {
         self.detectors.each_ref().map(Detector::cannot_serve)
     }
 
@@ -277,7 +289,8 @@ fn extreme_numbers_in_a_probe_do_no_lasting_harm() {
     let mut cluster = Cluster::new(ClusterVersion::V5);
     let most = u64::MAX;
     let delays = Delays { sync: most, read: most, work: most };
-    let probe = Probe { sent_at: most, echo: Some(most), overdue: most, delays, opinion: Opinion::default() };
+    let probe =
+        Probe { next_in: None, sent_at: most, echo: Some(most), overdue: most, delays, opinion: Opinion::default() };
     for from in [1, 77] {
         cluster.detectors[0].on_probe(cluster.now, NodeId(from), probe.clone());
     }
@@ -293,7 +306,14 @@ fn the_probe_has_a_pinned_format() {
         unreachable: nodes(&[7]),
         lasting: vec![(NodeId(7), Trouble::Deaf)],
     };
-    let probe = Probe { sent_at: 1, echo: Some(2), overdue: 3, delays: Delays { sync: 4, read: 5, work: 6 }, opinion };
+    let probe = Probe {
+        next_in: None,
+        sent_at: 1,
+        echo: Some(2),
+        overdue: 3,
+        delays: Delays { sync: 4, read: 5, work: 6 },
+        opinion,
+    };
     let bytes = b"\xd5\x01\x95\x01\x02\x03\x93\x04\x05\x06\x94\xa6Pauses\xc2\x91\x07\x91\x92\x07\xa4Deaf";
     assert_eq!(probe.encode(), bytes);
     assert_eq!(Probe::decode(bytes), Some(probe));
@@ -326,7 +346,8 @@ fn a_peer_that_is_not_trusted_can_blame_only_itself() {
     let lasting = Vec::from_iter((0..3).map(|node| (NodeId(node), Trouble::DiskHung)));
     let opinion =
         Opinion { trouble: Some(Trouble::DiskHung), cannot_serve: true, unreachable: nodes(&[0, 1]), lasting };
-    let lie = Probe { sent_at: 0, echo: None, overdue: 0, delays: Delays::default(), opinion }.only_about(NodeId(2));
+    let lie = Probe { next_in: None, sent_at: 0, echo: None, overdue: 0, delays: Delays::default(), opinion }
+        .only_about(NodeId(2));
     let mut cluster = Cluster::new(ClusterVersion::V5);
     cluster.stalled = Some((2, 0));
     for _ in 0..100 {
@@ -334,5 +355,55 @@ fn a_peer_that_is_not_trusted_can_blame_only_itself() {
         cluster.run(50, &[]);
         assert_eq!((cluster.findings(), cluster.refusals()), (vec![(2, Trouble::DiskHung)], [None; 3]));
         assert_eq!(cluster.detectors[0].suspicions().slow_readers, nodes(&[2]));
+    }
+}
+
+/// Twelve nodes that have gone quiet, `phase` ms before.
+fn quiet_dozen(version: ClusterVersion, phase: u64) -> Cluster<12> {
+    let mut cluster = Cluster::of_sets(version);
+    cluster.run(2000 + phase, &[]);
+    cluster
+}
+
+#[test]
+fn a_calm_node_rarely_probes_the_peers_with_which_it_shares_no_shard() {
+    for (version, per_second) in [(ClusterVersion::V5, 11 * 20), (ClusterVersion::V6, 2 * 20 + 9 * 2)] {
+        let mut cluster = quiet_dozen(version, 0);
+        cluster.probe_count = 0;
+        cluster.run(10_000, &[]);
+        assert_eq!(cluster.probe_count, 12 * 10 * per_second);
+        assert!(cluster.is_calm() && cluster.detectors[0].complete_distances().is_some());
+    }
+}
+
+#[test]
+fn all_nodes_find_a_frozen_one_as_soon_as_its_neighbours_do() {
+    for phase in (0..500).step_by(25) {
+        for (frozen, millis) in [(&[11][..], 225), (&[10, 11], 350), (&[9, 10, 11], 650)] {
+            let mut cluster = quiet_dozen(ClusterVersion::V6, phase);
+            cluster.run(millis, frozen);
+            for detector in &cluster.detectors[..9] {
+                assert_eq!(detector.suspicions().unreachable, nodes(frozen), "{phase}");
+            }
+            cluster.run(50, frozen);
+            assert_eq!(cluster.detectors[0].suspicions().failed, nodes(frozen), "{phase}");
+            cluster.run(150, &[]);
+            assert!(cluster.is_calm(), "{phase}");
+        }
+    }
+}
+
+#[test]
+fn a_cut_link_is_blamed_on_no_other_node_whether_its_ends_are_neighbours_or_not() {
+    for phase in (0..500).step_by(25) {
+        for (end, millis) in [(1, 225), (11, 675)] {
+            let mut cluster = quiet_dozen(ClusterVersion::V6, phase);
+            cluster.stalled = Some((0, end));
+            for _ in 0..millis / 25 {
+                cluster.run(25, &[]);
+                assert!(cluster.detectors[2..11].iter().all(|one| one.suspicions().unreachable.is_empty()), "{phase}");
+            }
+            assert_eq!(cluster.detectors[end as usize].suspicions().unreachable, nodes(&[0]), "{phase}");
+        }
     }
 }

@@ -42,6 +42,10 @@ const READING_INTERVALS: u64 = 10;
 /// has only old readings of its peers at first.
 const REPORT_INTERVALS: u64 = 4;
 
+/// While the clocks agree, a peer that is no [neighbour](crate::non_neighbours) gets one of this many probes. That is
+/// below [`REPORT_INTERVALS`], and a reading outlasts two lost probes.
+const PROBES_PER_QUIET_PROBE: u64 = 3;
+
 /// The settings of a [`Timekeeper`].
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
@@ -132,6 +136,7 @@ pub struct Timekeeper<H> {
     ticked_at: Micros,
     first_probe_at: Option<Micros>,
     next_probe_at: Micros,
+    probe_count: u64,
     /// The majority's system time at its last jump, and when that was seen.
     steady: Option<(i64, Micros)>,
     /// Since when this node's system clock has differed from the majority's.
@@ -155,6 +160,7 @@ impl<H: Hooks> Timekeeper<H> {
             ticked_at: system.mono,
             first_probe_at: None,
             next_probe_at: system.mono,
+            probe_count: 0,
             steady: None,
             apart_since: None,
             status: ClockStatus { is_waiting: true, ..ClockStatus::default() },
@@ -183,7 +189,7 @@ impl<H: Hooks> Timekeeper<H> {
         is_cluster_time && floor_of(clock) <= self.offsets.now(system).wall.0
     }
 
-    /// Steers the time, and returns a probe to send to all peers if one is due. Call it several times per interval, once
+    /// Steers the time, and returns a probe to send to the peers if one is due. Call it several times per interval, once
     /// the node is admitted and so knows the active `version`. `voters` are the nodes that have tokens.
     pub fn tick(
         &mut self,
@@ -224,7 +230,14 @@ impl<H: Hooks> Timekeeper<H> {
         let needs_time = matches!(self.state, State::Waiting | State::Alone);
         let interval = if needs_time { self.config.interval.0 / 10 } else { self.config.interval.0 };
         self.next_probe_at = system.mono + Micros(interval);
+        self.probe_count += 1;
         Some(Message::Probe(system.mono.0))
+    }
+
+    /// Whether the last probe is only for this node's neighbours.
+    pub fn probes_only_neighbours(&self) -> bool {
+        let is_calm = self.is_confirmed() && self.apart_since.is_none() && self.status == ClockStatus::default();
+        is_calm && !self.probe_count.is_multiple_of(PROBES_PER_QUIET_PROBE)
     }
 
     /// Takes a peer's message, and returns the reply to it.

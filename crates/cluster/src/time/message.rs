@@ -1,9 +1,10 @@
 //! The messages with which nodes compare their clocks, from cluster version 3 on. Times are in microseconds.
 
+use protocol::message::Service;
 use serde::{Deserialize, Serialize};
 
 /// The kind and version bytes that start a [`Message`] on a peer link.
-pub const PREFIX: [u8; 2] = [0xd3, 1];
+pub const PREFIX: [u8; 2] = Service::Time.prefix(1);
 
 /// A reading above this is ignored, so that no arithmetic on it overflows. It is over 70,000 years.
 const TIME_MAX: u64 = 1 << 61;

@@ -1,12 +1,13 @@
 //! What a client asks about running requests, and the messages that carry it between nodes from cluster version 5 on.
 
 use cql_txn::roles::Actor;
+use protocol::message::Service;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::net::SocketAddr;
 
 /// The kind and version bytes that start the messages between client ports on a peer link. MessagePack follows.
-pub const PORT_PREFIX: [u8; 2] = [0xdd, 1];
+pub const PORT_PREFIX: [u8; 2] = Service::Requests.prefix(1);
 
 /// The most requests that a node lists, and the most bytes of their statements and roles.
 pub(super) const LISTED_MAX: usize = 1000;

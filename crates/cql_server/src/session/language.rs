@@ -89,6 +89,10 @@ impl Session {
             version: self.server.backend().cluster_version(),
             may_bind_aside,
         };
+        // Binding refuses every ALTER of a hardened table, also one that changes nothing.
+        if is_gateway && let Some(ddl @ Ddl::AlterTable { .. }) = statement.ddl() {
+            return self.confirm_ddl(&execution, ddl);
+        }
         self.scan_or_submit(&execution, binding)
     }
 

@@ -5,13 +5,14 @@ use super::{MALFORMED, off_thread};
 use crate::quorum_service::QuorumService;
 use crate::topology::Files;
 use auth::ClusterId;
-use backup::Stage;
 use backup::wire::{Description, Mark, Reply, Request, page_message};
+use backup::{BackupId, Stage};
 use cql_server::{Caller, Security};
 use protocol::message::FetchEntries;
 use protocol::{Bytes, ClusterVersion, Entry, Hlc, Key};
 use quorum::hardened::Auditor;
 use settings::Config;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::task::spawn_local;
@@ -55,13 +56,27 @@ pub(crate) struct HardenedBackups {
     quorum: Rc<QuorumService>,
     security: Security,
     intake: Intake,
+    mark: Cell<Option<Mark>>,
     /// Held while a restore replaces the file with the mark.
     marking: tokio::sync::Mutex<()>,
 }
 
 impl HardenedBackups {
-    pub(crate) fn new(config: Arc<Config>, quorum: Rc<QuorumService>, security: Security) -> Self {
-        Self { config, quorum, security, intake: Intake::default(), marking: tokio::sync::Mutex::default() }
+    /// The mark of a node that `has_run_accord` says nothing about the end of its restore.
+    pub(crate) fn new(
+        config: Arc<Config>,
+        quorum: Rc<QuorumService>,
+        security: Security,
+        has_run_accord: bool,
+    ) -> Self {
+        let mark = Files::new(&quorum.data_dir).restore_mark().ok().flatten().filter(|_| !has_run_accord);
+        let mark = Cell::new(mark);
+        Self { config, quorum, security, intake: Intake::default(), mark, marking: tokio::sync::Mutex::default() }
+    }
+
+    /// The backup whose restore has begun and has not ended.
+    pub(crate) fn unfinished_restore(&self) -> Option<BackupId> {
+        self.mark.get().filter(|mark| mark.parts != Mark::COMPLETE).map(|mark| mark.backup)
     }
 
     /// Like [`super::relay`].
@@ -77,6 +92,9 @@ impl HardenedBackups {
         match request {
             Request::DescribeHardenedOnly => self.describe().await.map(Reply::Described),
             Request::Version => Ok(Reply::Version(ClusterVersion::LATEST as u8)),
+            Request::SignedPage(..) if self.unfinished_restore().is_some() => {
+                Err("a restore has not ended, so the tables lack rows; run `accordd backup restore` again".to_owned())
+            }
             Request::SignedPage(_, fetch, nonce) => {
                 signed_page(&self.quorum, self.config.cluster_id(), fetch, nonce).await
             }
@@ -107,6 +125,8 @@ impl HardenedBackups {
         off_thread(move || {
             files.write_restore_mark(&mark).map_err(|error| format!("cannot store the progress: {error}"))
         })
-        .await
+        .await?;
+        self.mark.set(Some(mark));
+        Ok(())
     }
 }

@@ -82,6 +82,9 @@ impl StoppedNode {
     /// The node runs, or the directory is damaged, incomplete or of another cluster than `config`.
     pub fn open(config: &Config, dir: &Path, with_hardened: bool) -> Result<Self, Error> {
         if !dir.join("journal").is_dir() {
+            if config.quorum.hardened_only {
+                return Err(Error::Config("hardened_only nodes cannot be salvaged; restore a backup".to_owned()));
+            }
             let is_missing = dir.try_exists().is_ok_and(|exists| !exists);
             let why = if is_missing { "it does not exist" } else { "it has no journal" };
             return Err(Error::Config(format!("{} is not a data directory: {why}", dir.display())));

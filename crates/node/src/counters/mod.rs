@@ -125,10 +125,21 @@ impl ClockLead {
     }
 }
 
+/// Counts of peer messages.
+#[derive(Debug)]
+struct ByFirstByte([Cell<u64>; 256]);
+
+impl Default for ByFirstByte {
+    fn default() -> Self {
+        Self([const { Cell::new(0) }; 256])
+    }
+}
+
 /// Counters of one worker.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     notes: RefCell<BTreeMap<Note, u64>>,
+    received: ByFirstByte,
     /// Peer messages that could not be decoded.
     bad_messages: Cell<u64>,
     /// Messages that could not be queued on their link.
@@ -149,6 +160,9 @@ impl Counters {
             .borrow()
             .iter()
             .for_each(|(note, count)| *self.notes.borrow_mut().entry(*note).or_default() += count);
+        for (sum, count) in self.received.0.iter().zip(&other.received.0) {
+            add(sum, count);
+        }
         add(&self.bad_messages, &other.bad_messages);
         add(&self.unsent, &other.unsent);
         add(&self.ends.latency_sum_us, &other.ends.latency_sum_us);
@@ -174,6 +188,19 @@ impl Counters {
         if !matches!(note, Note::PathTaken(_) | Note::Bundle | Note::Bundled | Note::EarlyRead | Note::NearRead) {
             debug!(?note, "coordination");
         }
+    }
+
+    pub(crate) fn count_received(&self, message: &[u8]) {
+        if let Some(byte) = message.first() {
+            let count = &self.received.0[usize::from(*byte)];
+            count.set(count.get() + 1);
+        }
+    }
+
+    /// The number of messages from peers, for each kind of which there was any.
+    pub(crate) fn received(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = (0..=u8::MAX).zip(&self.received.0).filter(|(_, count)| count.get() > 0);
+        counts.filter_map(|(byte, count)| Some((protocol::message::kind_name(byte)?, count.get())))
     }
 
     /// Counts an authenticated message that was dropped as undecodable, which indicates a version mismatch or a bug.

@@ -130,7 +130,7 @@ conditions! {
     /// The [revocation](hardened.md#revoking-a-client) of a client of hardened tables is running or was interrupted.
     /// The detail names the client.
     ClientFrozen = "client_frozen", Degraded;
-    /// A [restore](backup.md#restoring) is running or was interrupted, so its keyspaces do not have their names yet.
+    /// A [restore](backup.md#restoring) is running or was interrupted, so its tables are missing or incomplete.
     RestoreUnfinished = "restore_unfinished", Degraded;
     /// The [continuous backup](../reference/observability.md#the-continuous-backup) has not reported for 45 s.
     BackupSilent = "backup_silent", Degraded;
@@ -140,6 +140,10 @@ conditions! {
     BackupHindered = "backup_hindered", Degraded;
     /// Its last full backup is over two days old.
     FullBackupOverdue = "full_backup_overdue", Degraded;
+    /// At the last [reload](../reference/configuration.md#reloading), the node's file was invalid. Correct it before the node restarts.
+    ConfigInvalid = "config_invalid", Degraded;
+    /// At the last reload, the file had settings that only a restart applies.
+    RestartNeeded = "restart_needed", Degraded;
     /// The node has [evidence](hardened.md#lying-nodes-and-repair) against a node or a client.
     CaughtLying = "caught_lying", Degraded;
 }

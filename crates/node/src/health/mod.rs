@@ -2,6 +2,7 @@
 
 pub(crate) mod capture;
 mod condition;
+mod facts;
 mod progress;
 mod refusals;
 pub(crate) mod sickness;

@@ -7,12 +7,13 @@
 //! notice   0xdf 1 | 1 if the sender takes no writes, else 0
 //! ```
 
+use protocol::message::Service;
 use protocol::{Micros, NodeId, NodeSet};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// The kind and version bytes that start a notice on a peer link.
-pub(crate) const REFUSAL_PREFIX: [u8; 2] = [0xdf, 1];
+pub(crate) const REFUSAL_PREFIX: [u8; 2] = Service::Notice.prefix(1);
 
 /// A notice that its sender has not repeated for this long is void.
 const NOTICE_LIFETIME: Micros = Micros::from_secs(5);

@@ -12,12 +12,13 @@ use crate::links::Links;
 use auth::KeyRing;
 use auth::frame::{MAC_LEN, Tag};
 use cluster::Metadata;
+use protocol::message::Service;
 use protocol::{Epoch, Micros, NodeId, NodeSet, Reader, Suspicions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use transport::Endpoint;
 
-pub(crate) const PREFIX: [u8; 2] = [0xd9, 1];
+pub(crate) const PREFIX: [u8; 2] = Service::Forwarding.prefix(1);
 
 /// A smaller message saves too little, and a larger one could fill the forwarder's queues.
 const SIZES: std::ops::RangeInclusive<usize> = 512..=1 << 20;

@@ -54,8 +54,10 @@ pub(crate) fn facts(sources: &Sources) -> Facts {
 }
 
 /// The facts of a node that serves only hardened tables.
-pub(crate) fn hardened_only_facts(HardenedSources { service, detection, trouble, .. }: &HardenedSources) -> Facts {
+pub(crate) fn hardened_only_facts(sources: &HardenedSources) -> Facts {
+    let HardenedSources { service, backups, detection, trouble, .. } = sources;
     let mut facts = Facts { node: service.id, fatal: trouble.clone(), ..Facts::default() };
+    facts.unfinished_restore = backups.unfinished_restore();
     facts.hang = detection.refusal().map(|(_, why)| why);
     facts.findings = detection.detector().findings();
     let lost = lost_peers(&facts, detection);
@@ -141,6 +143,7 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     let status = service.status();
     facts.quorum_shortage = status.shortage.map(|why| format!("{TAKES_NO_WRITES} to quorum or hardened tables: {why}"));
     facts.refill = service.refill_wait();
+    facts.file_state = service.file_state.borrow().clone();
     facts.caught_lying = status.caught.len();
     let Some(policy) = status.policy else { return };
     facts.full_tables.extend(service.row_limit.full_tables(policy.definitions()));

@@ -349,6 +349,15 @@ fn add_links(list: &mut List, snapshot: &Snapshot) {
             list.add(kind, name, &[("peer", &peer.0)], of(link), help);
         }
     }
+    for (kind, count) in snapshot.counters.received() {
+        list.add(
+            Kind::Counter,
+            "accordd_peer_messages_total",
+            &[("kind", &kind)],
+            count,
+            "messages received from peers",
+        );
+    }
     let suspicions = snapshot.sources.view.suspicions.load();
     for peer in links.keys() {
         let help = "the round trip to the peer; 0 below 5 ms";

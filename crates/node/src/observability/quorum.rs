@@ -5,6 +5,7 @@ use super::facts::hardened_only_facts;
 use super::metrics::{add_process, add_verdict};
 use super::sites::{Contents, add_sites};
 use super::tables::{big, text};
+use crate::backups::HardenedBackups;
 use crate::health::verdict::Verdict;
 use crate::lock::lock;
 use crate::peers::detection::Detection;
@@ -19,6 +20,7 @@ use std::rc::Rc;
 #[derive(Clone)]
 pub(crate) struct HardenedSources {
     pub(crate) service: Rc<QuorumService>,
+    pub(crate) backups: Rc<HardenedBackups>,
     pub(crate) detection: Rc<Detection>,
     /// The nodes of its configuration.
     pub(crate) cluster: Rc<Cluster>,

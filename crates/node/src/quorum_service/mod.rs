@@ -170,6 +170,8 @@ pub(crate) struct QuorumService {
     pub(crate) row_limit: Arc<RowLimit>,
     /// They are here because a node that serves only hardened tables has no other service.
     pub(crate) identities: Arc<Identities>,
+    /// The result of the last reload, which is here for the same reason.
+    pub(crate) file_state: RefCell<crate::setup::FileState>,
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
     pub(crate) data_dir: PathBuf,

@@ -138,6 +138,7 @@ impl QuorumWorker {
             on_new_policy: OnceCell::new(),
             status: RefCell::default(),
             policy_members: RefCell::default(),
+            file_state: RefCell::default(),
             streamed: Cell::default(),
             is_version_1: Cell::new(false),
             version: Cell::new(None),

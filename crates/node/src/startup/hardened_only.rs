@@ -117,7 +117,8 @@ impl HardenedOnly {
         lock.record_pid();
         // The stored metadata only adds links: the failure may have come from it.
         let stored = crate::topology::Files::new(&setup.data_dir).cluster().ok().flatten();
-        let security = security::open_hardened_only(&setup, stored.is_some());
+        let has_run_accord = stored.is_some();
+        let security = security::open_hardened_only(&setup, has_run_accord);
         let configured = Rc::new(setup.config.founding(|_| protocol::Bytes::default())?);
         let cluster = stored.map_or_else(|| Rc::clone(&configured), Rc::new);
         let workers = setup.config.workers(setup.id).into();
@@ -151,7 +152,15 @@ impl HardenedOnly {
         if let Some(trouble) = &trouble {
             error!("{trouble}");
         }
-        let sources = HardenedSources { service: Rc::clone(&service), detection, cluster: configured, trouble };
+        let backups = HardenedBackups::new(Arc::clone(&config), Rc::clone(&service), security.clone(), has_run_accord);
+        let backups = Rc::new(backups);
+        let sources = HardenedSources {
+            service: Rc::clone(&service),
+            backups: Rc::clone(&backups),
+            detection,
+            cluster: configured,
+            trouble,
+        };
         if let Some(listen) = config.metrics_listen(id)
             && let Some((port, _)) = MetricsPort::bind(listen, Observed::HardenedOnly(sources.clone())).await
         {
@@ -164,7 +173,6 @@ impl HardenedOnly {
             Some(listed) => listed.resolve().await.unwrap_or(address),
             None => address,
         };
-        let backups = Rc::new(HardenedBackups::new(Arc::clone(&config), Rc::clone(&service), security.clone()));
         let backend = Rc::new(PortBackend { config, id, address: advertised, service, sources, security, backups });
         let listener = tokio::net::TcpListener::bind(address).await;
         let listener =
@@ -186,6 +194,11 @@ impl HardenedOnly {
         self.port.reconfigure(self.group.reconfigure(config.port_config()));
         self.backend.service.set_stream_rate(config.cluster.stream_rate);
         self.drain.set(config.timeouts.drain);
+    }
+
+    /// Like [`super::start::Node::set_file_state`].
+    pub fn set_file_state(&self, state: crate::setup::FileState) {
+        self.backend.service.file_state.replace(state);
     }
 
     /// Like [`super::start::Node::stop`].

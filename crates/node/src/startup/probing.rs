@@ -27,7 +27,12 @@ pub(super) async fn run(services: Rc<NodeServices>) {
     let pings = Pings::new(others.len());
     let mut suspicions = Arc::new(Suspicions::default());
     let mut reported = None;
+    let mut epoch = None;
     for phase in (0..TICKS_PER_PING).cycle() {
+        let topology = Arc::clone(&view.cluster.load().topology);
+        if epoch.replace(topology.epoch()) != epoch {
+            view.detection.detector().set_non_neighbours(cluster::non_neighbours(&topology, view.node));
+        }
         tick(&services, pings.timings());
         let latest = view.detection.detector().suspicions().clone();
         let has_changed = latest != *suspicions;

@@ -1,6 +1,6 @@
 //! Reads a running node's configuration file again, and logs what that changes.
 
-use crate::setup::NodeSetup;
+use crate::setup::{FileState, NodeSetup};
 use protocol::NodeId;
 use settings::{Config, Reload};
 use std::path::{Path, PathBuf};
@@ -24,13 +24,17 @@ impl ConfigFile {
     }
 
     /// Calls `apply` with the node's new configuration, unless the file is invalid or changes nothing.
-    pub async fn reload(&mut self, apply: impl FnOnce(&Arc<Config>)) {
+    pub async fn reload(&mut self, apply: impl FnOnce(&Arc<Config>)) -> FileState {
         let path = self.path.clone();
         let node = self.node;
-        let Ok(file) = spawn_blocking(move || read(&path, node)).await else { return };
-        let reload = match file.and_then(|file| Reload::of(&self.started, &self.current, &file)) {
+        let file = spawn_blocking(move || read(&path, node).map_err(|error| error.to_string())).await;
+        let file = match file.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(file) => file,
+            Err(why) => return FileState::Invalid(refuse(&why)),
+        };
+        let reload = match Reload::of(&self.started, &self.current, &file) {
             Ok(reload) => reload,
-            Err(why) => return error!("cannot reload the configuration, so nothing has changed: {why}"),
+            Err(why) => return FileState::NeedsRestart(refuse(&why.to_string())),
         };
         let Reload { config, applied, needs_restart } = reload;
         if !applied.is_empty() {
@@ -45,7 +49,19 @@ impl ConfigFile {
             warn!("needs a restart: {setting}");
         }
         info!(applied = applied.len(), needs_restart = needs_restart.len(), "reloaded the configuration");
+        if needs_restart.is_empty() {
+            return FileState::Applied;
+        }
+        // The values stay in the log, because every role may read the node's health.
+        let keys = needs_restart.iter().map(|setting| setting.split(" = ").next().unwrap_or(setting));
+        FileState::NeedsRestart(Vec::from_iter(keys).join(", "))
     }
+}
+
+/// Logs why a reload has changed nothing, and returns the first line of that.
+fn refuse(why: &str) -> String {
+    error!("cannot reload the configuration, so nothing has changed: {why}");
+    why.lines().next().unwrap_or_default().to_owned()
 }
 
 /// The configuration that a restart would give the node.

@@ -146,7 +146,7 @@ impl Node {
         tasks.push(spawn_local(compactor.run()));
         let checkpointing =
             spawn_local(Rc::clone(&checkpointer).run(base.config.rows.checkpoint_period, Rc::clone(&base.fatal)));
-        let handler = InboundHandler::new(worker, Rc::<NodeServices>::clone(&services));
+        let handler = InboundHandler::new(&worker, Rc::<NodeServices>::clone(&services));
         tasks.push(spawn_local(async move { peers.listener.run(handler).await }));
         let node = Self {
             id: base.id,
@@ -209,6 +209,11 @@ impl Node {
         topology.set_stream_rate(config.cluster.stream_rate);
         quorum.set_stream_rate(config.cluster.stream_rate);
         admission.hold(config.held_version());
+    }
+
+    /// Makes the node's health show the result of a reload.
+    pub fn set_file_state(&self, state: crate::setup::FileState) {
+        self.services.quorum.file_state.replace(state);
     }
 
     /// Resolves once the node has been removed from the cluster.

@@ -2,6 +2,7 @@
 
 use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
+use protocol::NodeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -18,11 +19,22 @@ pub(crate) async fn keep_time(view: Arc<ClusterView>, admission: Arc<Admission>)
     loop {
         if admission.is_admitted() {
             let version = *view.cluster_version.borrow();
-            let voters = view.cluster.load().topology.nodes().iter().map(|(node, _)| *node).collect();
-            if let Some(probe) = time.step(|keeper, system, clock| keeper.tick(system, clock, version, &voters)) {
-                for link in view.links.all().values().filter(|link| link.connected_to().is_some()) {
-                    // A lost probe is repeated.
-                    let _ = link.try_send(&probe);
+            let topology = Arc::clone(&view.cluster.load().topology);
+            let voters = topology.nodes().iter().map(|(node, _)| *node).collect();
+            let mut left_out = NodeSet::new();
+            let probe = time.step(|keeper, system, clock| {
+                let probe = keeper.tick(system, clock, version, &voters)?;
+                if keeper.probes_only_neighbours() {
+                    left_out = cluster::non_neighbours(&topology, view.node);
+                }
+                Some(probe)
+            });
+            if let Some(probe) = probe {
+                for (peer, link) in view.links.all().iter() {
+                    if link.connected_to().is_some() && !left_out.contains(*peer) {
+                        // A lost probe is repeated.
+                        let _ = link.try_send(&probe);
+                    }
                 }
             }
         }

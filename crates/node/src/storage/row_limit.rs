@@ -14,6 +14,7 @@ use crate::lock::lock;
 use arc_swap::ArcSwap;
 use cql_server::{NewTxn, Reason};
 use cql_txn::{Growth, Schema, Storage};
+use protocol::message::Service;
 use protocol::{ClusterVersion, Key, NodeId, Reader, TableId, Token, TxnKind};
 use quorum::hardened::envelope::envelopes;
 use quorum::hardened::{faults_tolerated, newly_proposed};
@@ -28,8 +29,8 @@ use tokio::time::timeout;
 use tracing::warn;
 
 /// The kind and version bytes that start a notice on a peer link.
-const OF_ROWS: [u8; 2] = [0xdf, 3];
-const OF_PARTITIONS: [u8; 2] = [0xdf, 2];
+const OF_ROWS: [u8; 2] = Service::Notice.prefix(3);
+const OF_PARTITIONS: [u8; 2] = Service::Notice.prefix(2);
 
 /// Stands for the hash that a notice of partitions lacks.
 const ANY_ROW: u128 = 0;

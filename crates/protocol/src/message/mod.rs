@@ -19,6 +19,7 @@ mod recount_page;
 mod recover;
 mod resolved;
 mod rows;
+mod service;
 mod snapshot;
 mod split;
 mod sync_point;
@@ -45,6 +46,7 @@ pub use recover::{
 
 pub use resolved::{ReadResolved, ResolvedPage};
 pub use rows::{EntriesFetched, EntryPosition, FetchEntries, Piece};
+pub use service::{Service, kind_name};
 pub use snapshot::{
     SnapshotId, SnapshotLoss, SnapshotOrigin, SnapshotRead, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms,
     UseSnapshot,

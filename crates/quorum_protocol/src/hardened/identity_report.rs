@@ -7,11 +7,12 @@
 //! ```
 
 use protocol::Bytes;
+use protocol::message::Service;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The kind and the format of the request.
-pub const PREFIX: [u8; 2] = [0xdb, 1];
+pub const PREFIX: [u8; 2] = Service::Identities.prefix(1);
 
 /// A report with the node's signature, or the reason for a refusal.
 pub type Reply = Result<(Report, Bytes), String>;

@@ -6,7 +6,7 @@
 
 use super::policy::{faults_tolerated, quorum_size};
 use cql_txn::{Replication, Schema};
-use protocol::{Epoch, NodeId, NodeSet, Range, Replicas, Shard, Token, Topology, invariant};
+use protocol::{Bytes, Epoch, NodeId, NodeSet, Range, Replicas, Shard, Token, Topology, invariant};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,12 +40,14 @@ pub struct Placement {
     pub sites: Sites,
     /// The ranges of each listed group, in the order of their tokens.
     pub groups: BTreeMap<u8, Vec<Listed>>,
+    /// The keys that were replaced, and those of revoked members that have left. After a restore, no node would know them.
+    pub retired_keys: Vec<Bytes>,
 }
 
 impl Placement {
     /// Whether a release without this part reads the whole policy.
     pub fn is_empty(&self) -> bool {
-        self.sites.is_empty() && self.groups.is_empty()
+        self.sites.is_empty() && self.groups.is_empty() && self.retired_keys.is_empty()
     }
 
     /// `ring` with the shards of the listed groups in place of its own. `None` if a list does not cover all tokens.

@@ -9,7 +9,7 @@ pub enum Refusal {
     /// The policy gives the client no such access.
     #[error(
         "this client key may not {0} the table: its grant has ended, or does not cover the table. A grant on a keyspace \
-         covers only the tables that existed then; run `accordd hardened grant`"
+         covers only the tables that existed then. Unless the key was revoked, run `accordd hardened grant`"
     )]
     Denied(&'static str),
     /// A correct replica refuses the timestamp.

@@ -122,6 +122,8 @@ impl World<'_> {
         let was_confirmed = keeper.is_confirmed();
         let time_before = keeper.offsets().time;
         let probe = keeper.tick(system, &node.clock, ClusterVersion::LATEST, &voters);
+        let is_quiet = probe.is_some() && keeper.probes_only_neighbours();
+        let left_out = if is_quiet { cluster::non_neighbours(&node.topology, id) } else { NodeSet::new() };
         let offsets = keeper.offsets();
         let is_outvoted = keeper.status().is_outvoted;
         if (!was_confirmed && offsets.time != time_before) || time > STEADY_AFTER {
@@ -133,7 +135,7 @@ impl World<'_> {
         self.check_lead(id);
         let Some(probe) = probe else { return };
         self.counters.add("clock outvoted", is_outvoted.into());
-        for peer in self.options.node_ids().into_iter().filter(|peer| *peer != id) {
+        for peer in self.options.node_ids().into_iter().filter(|peer| *peer != id && !left_out.contains(*peer)) {
             self.send_clock(id, peer, probe);
         }
         let mutant = self.options.mutant;

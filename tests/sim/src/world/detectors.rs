@@ -22,6 +22,8 @@ const WRONG_TICKS: u64 = 400;
 struct Host {
     incarnation: u32,
     detector: Detector,
+    /// That of the topology whose neighbours the detector has.
+    epoch: Option<protocol::Epoch>,
     local: Local,
     sync_started_at: Option<u64>,
     /// The start and the end of each read in flight.
@@ -38,6 +40,7 @@ impl Host {
         Self {
             incarnation,
             detector: Detector::new(node),
+            epoch: None,
             local: Local::default(),
             sync_started_at: None,
             reads: Vec::new(),
@@ -171,6 +174,9 @@ impl World<'_> {
         // The fixed layouts have shards, but no ring.
         let owners: NodeSet = node.topology.nodes().iter().map(|(node, _)| *node).collect();
         let members = owners.union(&node.topology.voters());
+        if host.epoch.replace(node.topology.epoch()) != host.epoch {
+            host.detector.set_non_neighbours(cluster::non_neighbours(&node.topology, id));
+        }
         let probes = host.tick(time, &members, connected);
         if host.detector.wants_trial_reads() && host.reads.is_empty() {
             host.reads.push((time, time + slow_reads.get(&id).unwrap_or(&0) * TICK));

@@ -6,9 +6,10 @@
 //! ```
 
 use super::report::Page;
+use protocol::message::Service;
 
 /// The kind and version bytes that start these messages on a peer link.
-pub(crate) const CONSOLE_PREFIX: [u8; 2] = [0xde, 1];
+pub(crate) const CONSOLE_PREFIX: [u8; 2] = Service::Console.prefix(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Message<'a> {

@@ -283,6 +283,8 @@ function drawCaught(reports) {
     number(sum(against, (record) => record.records)),
   ]);
   show("caught", table(["party", "last offence", "seen by", "records"], rows, "No node or client has been caught."));
+  const applies = records.length > 0 || reports.some(({ report }) => report.has_hardened_tables);
+  document.getElementById("caught")?.parentElement?.classList.toggle("unused", !applies);
 }
 
 /** @type {(reports: Reports<State>, overview: Overview) => void} */

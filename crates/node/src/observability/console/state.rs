@@ -50,6 +50,8 @@ pub(super) async fn collect(observer: &Observer, history: &RefCell<History>) -> 
     state["repair"] = json!(quorum.repair);
     state["hint_bytes"] = quorum.hint_bytes.into();
     state["caught"] = caught.collect();
+    state["has_hardened_tables"] =
+        quorum.policy.is_some_and(|policy| policy.definitions().tables().next().is_some()).into();
     Some(state)
 }
 

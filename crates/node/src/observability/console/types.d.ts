@@ -70,6 +70,8 @@ export interface State extends Heading {
   capture?: string | null;
   hint_bytes: number;
   repair: { remaining: number; compared: number; fetched: number; failures: string[] };
+  /** A node before 0.6.0 sends none. */
+  has_hardened_tables?: boolean;
   caught: { culprit: string; what: string; at_ms: number; records: number }[];
 }
 
