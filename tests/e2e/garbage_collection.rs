@@ -27,6 +27,8 @@ async fn cluster(name: &str, period: Duration) -> (Processes, Arc<Connection>) {
     config.limits.txn_max = 512 << 10;
     config.journal.segment_size = SEGMENT;
     config.rows.checkpoint_period = period;
+    // Garbage collection would go on without a fenced node.
+    config.cluster.fence_after = Duration::from_secs(3600);
     std::fs::write(&processes.file, config.to_text()).expect("the configuration is writable");
     processes.start_all().await;
     let connection = Arc::new(processes.connect(0).await);
@@ -116,15 +118,28 @@ async fn wait_shorter(processes: &Processes, dirs: &[PathBuf], most: u64) {
     }
 }
 
+async fn watermark_age(connection: &Connection) -> Duration {
+    let text = "SELECT value FROM accord.metrics WHERE name = 'accordd_gc_watermark_age_microseconds'";
+    let micros = run(connection, text, &[]).await.rows().expect("rows").row(0).expect("a row").bigint(0);
+    Duration::from_micros(micros.expect("a bigint").expect("a value").cast_unsigned())
+}
+
 /// Garbage collection pauses while a replica is down, so the replica can fetch every write when it returns.
 #[tokio::test]
 async fn garbage_collection_waits_for_a_stopped_replica() {
     let (mut processes, connection) = cluster("slow-replica", OFTEN).await;
     overwrite(&connection, 50, 1, 1024).await;
     processes.kill(2);
+    let killed_at = Instant::now();
     overwrite(&connection, 50, 60, 1024).await;
-    // Allow several sync points and checkpoints to run.
-    sleep(Duration::from_secs(4)).await;
+    // A watermark this old has stood still for two sync points after it would have passed all those writes.
+    let timeouts = Config::read(&processes.file).expect("the configuration is readable").timeouts;
+    let stalled = killed_at.elapsed() + 2 * (timeouts.client_deadline + timeouts.gc_margin) + 4 * OFTEN;
+    let deadline = Instant::now() + stalled + WAIT_TIMEOUT;
+    while watermark_age(&connection).await < stalled {
+        assert!(Instant::now() < deadline, "garbage collection has gone on\n{}", processes.logs());
+        sleep(Duration::from_millis(100)).await;
+    }
     processes.start(2);
     processes.wait_healthy().await;
     processes.kill(0);

@@ -116,11 +116,16 @@ fn random_schedules_detect_cql_bugs() {
     assert_found_by_random_schedules(quick_to_find().filter(|mutant| mutant.is_of_language()));
 }
 
+fn without_comments(source: &str) -> String {
+    assert!(!source.contains("/*"), "a block comment could name a mutant");
+    source.lines().filter_map(|line| line.split("//").next()).collect()
+}
+
 #[test]
 fn each_bug_that_is_slow_to_find_has_a_script() {
     let scripted =
         Vec::from_iter(SCHEDULES.map(|(mutant, _)| mutant).into_iter().chain(CAUGHT.map(|(_, mutant)| mutant)));
-    let of_moves = include_str!("../src/world/changes/scripts.rs");
+    let of_moves = without_comments(include_str!("../src/world/changes/scripts.rs"));
     for mutant in SLOW_TO_FIND {
         let is_of_a_move = of_moves.contains(&format!("(Mutant::{mutant:?}, "));
         assert!(scripted.contains(&mutant) || is_of_a_move, "{mutant:?}");
@@ -129,7 +134,7 @@ fn each_bug_that_is_slow_to_find_has_a_script() {
 
 #[test]
 fn each_bug_of_programs_has_a_script() {
-    let scripts = include_str!("../src/world/programs/scripts.rs");
+    let scripts = without_comments(include_str!("../src/world/programs/scripts.rs"));
     for mutant in Mutant::ALL.into_iter().filter(|mutant| mutant.is_of_programs()) {
         assert!(scripts.contains(&format!("(Mutant::{mutant:?}, ")), "{mutant:?}");
     }
