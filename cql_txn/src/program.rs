@@ -39,7 +39,7 @@ pub(crate) use column_filter::{ColumnFilter, ColumnTest};
 pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
 pub use duplicates::{duplicates_in, read_duplicates};
 pub(crate) use fetch::{read_after, reader};
-pub(crate) use followers::{Followers, KeyFilter};
+pub(crate) use followers::{KeyFilter, ViewsAndImages};
 pub use guesser::{Guesser, Verdict};
 pub(crate) use image::Image;
 pub use pairs::{Mismatch, Pairs};
@@ -93,7 +93,7 @@ struct Head<Fetches = (Key, Vec<Fetch>)> {
 pub(crate) struct Work {
     /// Without any, the program returns the data that it has fetched.
     pub(crate) steps: Vec<Step>,
-    pub(crate) followers: Followers,
+    pub(crate) followers: ViewsAndImages,
     /// If not, only its own later steps see its writes.
     pub(crate) commits: bool,
     /// Whether its result is that of its last step. Otherwise it has only the warnings of the steps without a digest.
@@ -149,7 +149,7 @@ impl Work {
 }
 
 impl Program {
-    pub(crate) fn of(statement: Statement, kind: TxnKind, followers: Followers) -> Self {
+    pub(crate) fn of(statement: Statement, kind: TxnKind, followers: ViewsAndImages) -> Self {
         let is_captured = statement.plan.version & crate::PLAN_CAPTURED != 0;
         let steps = vec![Step::Statement(statement)];
         let work = Work {
@@ -167,7 +167,7 @@ impl Program {
     /// The program that runs a write which was not bound for Accord, such as a part of a logged batch. `None` if none of
     /// its tables is followed, so that it runs as it is.
     pub fn around(keys: &[Key], body: &Blob, schema: &Schema) -> Result<Option<Self>, Error> {
-        let followers = Followers::of_ids(schema, &keys.iter().map(|key| key.table).collect())?;
+        let followers = ViewsAndImages::of_ids(schema, &keys.iter().map(|key| key.table).collect())?;
         if !CqlSemantics.evades_views(body, keys, &|table| followers.of_table(table).map(|_| 0)) {
             return Ok(None);
         }

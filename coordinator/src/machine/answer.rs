@@ -127,7 +127,7 @@ impl Subject {
             is_retry: true,
             was_bundled: false,
             is_ephemeral: false,
-            company: None,
+            class: None,
             held: 0,
         })
     }

@@ -45,7 +45,7 @@ impl<H: Hooks> Coordinator<H> {
             is_retry: false,
             was_bundled: false,
             is_ephemeral: false,
-            company: None,
+            class: None,
             held: 0,
         }
     }
@@ -62,7 +62,7 @@ impl<H: Hooks> Coordinator<H> {
         arrival.keys.sort_unstable();
         arrival.keys.dedup();
         arrival.is_ephemeral = self.is_ephemeral(&arrival);
-        arrival.company = self.company_of(&arrival);
+        arrival.class = self.class_of(&arrival);
         match self.queues.enter(arrival) {
             Admission::Now(arrival) => self.begin_or_join(turn, out, arrival),
             Admission::Later => {}
@@ -200,7 +200,7 @@ impl<H: Hooks> Coordinator<H> {
         }
         let groups = super::reshape::groups(&self.config, &self.hooks, self.config.topology.epoch(), &arrival.keys);
         // While the members were queued, a keyspace may have been dropped or their replicas may have come to differ.
-        let is_outdated = |member: &Arrival| member.company.is_some_and(|of| of.epoch != self.config.topology.epoch());
+        let is_outdated = |member: &Arrival| member.class.is_some_and(|of| of.epoch != self.config.topology.epoch());
         let needs_two_readers = || groups.iter().any(|group| group.keys.len() < arrival.keys.len());
         if members.first().is_some_and(|first| is_outdated(first) || !is_placed || is_ephemeral && needs_two_readers())
         {
@@ -231,8 +231,8 @@ impl<H: Hooks> Coordinator<H> {
         let Some(id) = self.config.current_id(turn, shape) else {
             return self.refuse_admitted(out, &arrival, &members, &NotApplied::Overloaded);
         };
-        if let Some(company) = members.first().unwrap_or(&arrival).company {
-            self.filling.began(company, id, turn.0.mono);
+        if let Some(class) = members.first().unwrap_or(&arrival).class {
+            self.filling.began(class, id, turn.0.mono);
         }
         let Arrival { keys, body, mut txn_trace, .. } = arrival;
         let home = self.home(id, &keys);

@@ -13,7 +13,7 @@
 //! A member's id is its bundle's id with another epoch. The id keeps its form, so programs that take an id from an
 //! error message keep working.
 
-use super::fate::Fate;
+use super::failure_domain::FailureDomain;
 use super::queues::Arrival;
 use super::slow_keys::Delay;
 use super::subject::Subject;
@@ -39,9 +39,9 @@ const SEARCHED_MAX: usize = 32;
 
 /// Which transactions may be in a bundle with one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Company {
-    /// A hash of its kind, its [`Fate`] and its first slow key.
-    pub(super) class: u64,
+pub(super) struct BundleClass {
+    /// A hash of its kind, its [`FailureDomain`] and its first slow key.
+    pub(super) hash: u64,
     /// The epoch in which it has those replicas. It is part of the hash.
     pub(super) epoch: Epoch,
     /// See [`Bundling::Shared`].
@@ -66,16 +66,16 @@ pub(super) struct Forming {
 }
 
 impl Forming {
-    fn takes(&self, arrival: &Arrival, company: Company, members_max: usize) -> bool {
+    fn takes(&self, arrival: &Arrival, class: BundleClass, members_max: usize) -> bool {
         let fits_beside = |key: &Key, other: &Arrival| {
-            let both_share = company.shares_keys && other.company.is_some_and(|other| other.shares_keys);
+            let both_share = class.shares_keys && other.class.is_some_and(|other| other.shares_keys);
             other.keys.iter().all(|known| !bundle::collide(known, key) && (both_share || known != key))
         };
         let fits = |key: &Key| {
             let mut same = self.tokens.iter().filter(|(token, _)| *token == key.routing.token.0);
             same.all(|(_, member)| fits_beside(key, &self.members[*member]))
         };
-        self.class == company.class
+        self.class == class.hash
             && self.members.len() < members_max
             && self.tokens.len() + arrival.keys.len() <= bundle::KEYS_MAX
             && arrival.keys.iter().all(fits)
@@ -96,7 +96,7 @@ impl<H: Hooks> Coordinator<H> {
     }
 
     /// `None` if `arrival` must run alone.
-    pub(super) fn company_of(&self, arrival: &Arrival) -> Option<Company> {
+    pub(super) fn class_of(&self, arrival: &Arrival) -> Option<BundleClass> {
         let is_small = arrival.body.bytes.len() <= MEMBER_BODY_MAX && arrival.keys.len() <= MEMBER_KEYS_MAX;
         if self.config.bundle_max < 2
             || arrival.is_retry
@@ -106,7 +106,7 @@ impl<H: Hooks> Coordinator<H> {
         {
             return None;
         }
-        let (fate, spans_sets) = self.fate_of(&arrival.keys)?;
+        let (domain, spans_sets) = self.failure_domain_of(&arrival.keys)?;
         let contended = self.slow_keys.contended.first_of(arrival.counted(), arrival.arrived_at);
         let mut slow_token = contended.map(|key| key.routing.token.0);
         // A bundle of ephemeral reads waits for no key.
@@ -127,16 +127,16 @@ impl<H: Hooks> Coordinator<H> {
         };
         let kind = if shares_keys && self.joins_writes(arrival) { TxnKind::Write } else { arrival.kind };
         let epoch = self.config.topology.epoch();
-        let class = FxBuildHasher.hash_one((fate, kind as u8, epoch.0, slow_token));
+        let hash = FxBuildHasher.hash_one((domain, kind as u8, epoch.0, slow_token));
         let joins_waves = !arrival.is_ephemeral && slow_token.is_none();
-        Some(Company { class, epoch, shares_keys, spans_sets, joins_waves })
+        Some(BundleClass { hash, epoch, shares_keys, spans_sets, joins_waves })
     }
 
-    /// The hash of the [`Fate`] of a transaction on `keys`, and whether it has several replica sets. `None` if it must run
-    /// alone.
-    fn fate_of(&self, keys: &[Key]) -> Option<(u64, bool)> {
+    /// The hash of the [`FailureDomain`] of a transaction on `keys`, and whether it has several replica sets. `None` if it
+    /// must run alone.
+    fn failure_domain_of(&self, keys: &[Key]) -> Option<(u64, bool)> {
         let mut shards = SmallVec::<[&Shard; MEMBER_KEYS_MAX]>::new();
-        let mut fate = Fate::default();
+        let mut domain = FailureDomain::default();
         for (index, key) in keys.iter().enumerate() {
             let shard = self.config.topology.shard_of(key.routing)?;
             if shard.is_closed
@@ -145,21 +145,21 @@ impl<H: Hooks> Coordinator<H> {
             {
                 return None;
             }
-            fate.add(shard.range.group.into(), &shard.latest().current);
+            domain.add(shard.range.group.into(), &shard.latest().current);
             shards.push(shard);
         }
-        // A move may be cancelled, so the members must also have one fate without the new replicas.
-        let mut hash = fate.hash();
+        // A move may be cancelled, so the members must also have one failure domain without the new replicas.
+        let mut hash = domain.hash();
         if shards.iter().any(|shard| shard.latest().deciding_sets().count() > 1)
             && !self.hooks.mutant(Mutant::BundleIgnoresNewReplicas)
         {
             for shard in &shards {
-                // No round waits for a learner, so shards with different learners still have one fate.
+                // No round waits for a learner, so shards with different learners still have one failure domain.
                 for set in shard.latest().deciding_sets() {
-                    fate.add(shard.range.group.into(), set);
+                    domain.add(shard.range.group.into(), set);
                 }
             }
-            hash = FxBuildHasher.hash_one((hash, fate.hash()));
+            hash = FxBuildHasher.hash_one((hash, domain.hash()));
         }
         // After the loss of that replica, a recovery reads its keys as empty. The outcome would then contradict a part
         // that the other shards have applied.
@@ -167,10 +167,10 @@ impl<H: Hooks> Coordinator<H> {
             shard.range.group != shards[0].range.group
                 || shard.latest().deciding_sets().ne(shards[0].latest().deciding_sets())
         };
-        if fate.has_sole_replica() && shards.iter().any(differs) {
+        if domain.has_sole_replica() && shards.iter().any(differs) {
             return None;
         }
-        Some((hash, fate.spans_sets()))
+        Some((hash, domain.spans_sets()))
     }
 
     /// Whether a read may be in a bundle of writes, which saves a busy worker the rounds of a second bundle. Its keys then
@@ -184,19 +184,19 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Starts a transaction that holds its slots, at once or in a bundle at the end of the turn.
     pub(super) fn begin_or_join(&mut self, turn: (Now, &NodeClock), out: &mut Effects, arrival: Arrival) {
-        let Some(company) = arrival.company else { return self.begin(turn, out, arrival, Vec::new()) };
+        let Some(class) = arrival.class else { return self.begin(turn, out, arrival, Vec::new()) };
         let members_max = self.members_max(&arrival);
         match self
             .forming
             .iter_mut()
             .rev()
             .take(SEARCHED_MAX)
-            .find(|forming| forming.takes(&arrival, company, members_max))
+            .find(|forming| forming.takes(&arrival, class, members_max))
         {
             Some(forming) => forming.add(arrival),
             None => {
                 let mut forming = Forming {
-                    class: company.class,
+                    class: class.hash,
                     members: Vec::new(),
                     tokens: Vec::new(),
                     since: turn.0.mono,
@@ -232,8 +232,8 @@ impl<H: Hooks> Coordinator<H> {
         let is_full = forming.members.len() >= self.members_max(first)
             || forming.tokens.len() + first.keys.len() > bundle::KEYS_MAX;
         let latest = forming.since + self.config.queue_timeout();
-        let mut due = match first.company {
-            Some(company) if !is_full => self.filling.due(company, forming.since, self.config.bundle_wait).min(latest),
+        let mut due = match first.class {
+            Some(class) if !is_full => self.filling.due(class, forming.since, self.config.bundle_wait).min(latest),
             _ => forming.since,
         };
 
@@ -290,7 +290,7 @@ impl<H: Hooks> Coordinator<H> {
                 is_retry: false,
                 was_bundled: false,
                 is_ephemeral: members[0].is_ephemeral,
-                company: None,
+                class: None,
             };
             self.begin(turn, out, whole, members);
         }

@@ -18,7 +18,7 @@
 //! written, both for conflicts and in the list of a salvage's losses. A read therefore stays apart if another
 //! transaction of the worker uses one of its keys.
 
-use super::bundles::Company;
+use super::bundles::BundleClass;
 use protocol::{Micros, TxnId};
 
 /// A worker is busy if it is awake for this share of its time, in thousandths. The share is low, because the time in which
@@ -58,7 +58,7 @@ pub(super) struct Filling {
 
 #[derive(Debug)]
 struct Ahead {
-    company: Company,
+    class: BundleClass,
     id: TxnId,
     began_at: Micros,
     /// Whether the bundles of other classes wait for it.
@@ -79,15 +79,15 @@ impl Filling {
     }
 
     /// Until when a bundle that has been forming `since` waits, if a single replica set's longest wait is `most`.
-    pub(super) fn due(&self, company: Company, since: Micros, most: Micros) -> Micros {
+    pub(super) fn due(&self, class: BundleClass, since: Micros, most: Micros) -> Micros {
         let mut due = since;
         for ahead in &self.ahead {
-            let is_wide = company.spans_sets || ahead.company.spans_sets;
+            let is_wide = class.spans_sets || ahead.class.spans_sets;
             let factor = if is_wide { SPANNING_FACTOR } else { 1 };
             let latest = since + Micros(factor * most.0 * self.level / STEPS);
-            if ahead.company.class == company.class {
+            if ahead.class.hash == class.hash {
                 due = due.max(latest);
-            } else if is_wide && company.joins_waves && ahead.holds_wave {
+            } else if is_wide && class.joins_waves && ahead.holds_wave {
                 due = due.max(latest.min(ahead.began_at + self.late_after()));
             }
         }
@@ -98,15 +98,15 @@ impl Filling {
         Micros(LATE_FACTOR * self.usual.0)
     }
 
-    pub(super) fn began(&mut self, company: Company, id: TxnId, now: Micros) {
-        let mut holds_wave = company.joins_waves;
-        if let Some(index) = self.ahead.iter().position(|ahead| ahead.company.class == company.class) {
+    pub(super) fn began(&mut self, class: BundleClass, id: TxnId, now: Micros) {
+        let mut holds_wave = class.joins_waves;
+        if let Some(index) = self.ahead.iter().position(|ahead| ahead.class.hash == class.hash) {
             // The class does not keep step. Its replicas may be distant or down.
             self.ahead.swap_remove(index);
             holds_wave = false;
         }
         if self.is_busy() && self.ahead.len() < CLASSES_MAX {
-            self.ahead.push(Ahead { company, id, began_at: now, holds_wave });
+            self.ahead.push(Ahead { class, id, began_at: now, holds_wave });
         }
     }
 
@@ -114,7 +114,7 @@ impl Filling {
     pub(super) fn retain(&mut self, now: Micros, is_awaited: impl Fn(TxnId) -> bool) {
         let sample_max = self.late_after() + USUAL_STEP;
         for ended in self.ahead.extract_if(.., |ahead| !is_awaited(ahead.id)) {
-            if ended.company.joins_waves {
+            if ended.class.joins_waves {
                 let took = (now - ended.began_at).min(sample_max);
                 self.usual = Micros((self.usual.0 * (SMOOTHING - 1) + took.0) / SMOOTHING);
             }
@@ -127,14 +127,14 @@ mod tests {
     use super::*;
     use protocol::{Epoch, Hlc, NodeId, TxnShape};
 
-    const LOCAL: Company =
-        Company { class: 1, epoch: Epoch(1), shares_keys: true, spans_sets: false, joins_waves: true };
-    const WIDE: Company = Company { class: 2, spans_sets: true, ..LOCAL };
+    const LOCAL: BundleClass =
+        BundleClass { hash: 1, epoch: Epoch(1), shares_keys: true, spans_sets: false, joins_waves: true };
+    const WIDE: BundleClass = BundleClass { hash: 2, spans_sets: true, ..LOCAL };
     const MOST: Micros = Micros::from_millis(8);
     const START: Micros = Micros(0);
 
-    fn begin(filling: &mut Filling, company: Company) {
-        filling.began(company, TxnId::new(Epoch(1), Hlc(company.class), NodeId(1), TxnShape::default()), START);
+    fn begin(filling: &mut Filling, class: BundleClass) {
+        filling.began(class, TxnId::new(Epoch(1), Hlc(class.hash), NodeId(1), TxnShape::default()), START);
     }
 
     /// A busy worker whose rounds take 3 ms.
@@ -148,26 +148,26 @@ mod tests {
         filling
     }
 
-    fn wait_ms(filling: &Filling, company: Company) -> u64 {
-        filling.due(company, START, MOST).0.div_ceil(1000)
+    fn wait_ms(filling: &Filling, class: BundleClass) -> u64 {
+        filling.due(class, START, MOST).0.div_ceil(1000)
     }
 
     #[test]
     fn a_wave_waits_for_another_class_until_it_is_answered_or_late() {
         let mut filling = busy();
         begin(&mut filling, WIDE);
-        let read = Company { class: 3, joins_waves: false, ..LOCAL };
-        assert_eq!([WIDE, LOCAL, read].map(|company| wait_ms(&filling, company)), [32, 6, 0]);
+        let read = BundleClass { hash: 3, joins_waves: false, ..LOCAL };
+        assert_eq!([WIDE, LOCAL, read].map(|class| wait_ms(&filling, class)), [32, 6, 0]);
         filling.retain(Micros::from_millis(3), |_| false);
-        assert_eq!([WIDE, LOCAL].map(|company| wait_ms(&filling, company)), [0, 0]);
+        assert_eq!([WIDE, LOCAL].map(|class| wait_ms(&filling, class)), [0, 0]);
     }
 
     #[test]
     fn the_classes_of_single_sets_do_not_wait_for_each_other() {
         let mut filling = busy();
         begin(&mut filling, LOCAL);
-        let other = Company { class: 3, ..LOCAL };
-        assert_eq!([LOCAL, other, WIDE].map(|company| wait_ms(&filling, company)), [8, 0, 6]);
+        let other = BundleClass { hash: 3, ..LOCAL };
+        assert_eq!([LOCAL, other, WIDE].map(|class| wait_ms(&filling, class)), [8, 0, 6]);
     }
 
     #[test]

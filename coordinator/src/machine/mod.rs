@@ -14,7 +14,7 @@ mod early_read;
 mod ephemeral;
 mod evidence;
 mod execute;
-mod fate;
+mod failure_domain;
 mod filling;
 mod input;
 mod inquire;

@@ -13,7 +13,7 @@
 //! Transactions wait for keys and for the worker in one queue, ordered by age. Separate queues would make hot keys wait
 //! for cold ones, or would refuse requests that have already waited.
 
-use super::bundles::Company;
+use super::bundles::BundleClass;
 use protocol::message::Backlog;
 use protocol::{Blob, Key, Micros, RequestId, TxnKind, TxnTrace, invariant, paranoid};
 use rustc_hash::FxHashMap;
@@ -38,7 +38,7 @@ pub(super) struct Arrival {
     /// An ephemeral read is never a dependency, so it needs no slot at its key.
     pub(super) is_ephemeral: bool,
     /// `None` if it runs alone.
-    pub(super) company: Option<Company>,
+    pub(super) class: Option<BundleClass>,
     /// Number of leading keys at which the transaction holds a slot.
     pub(super) held: usize,
 }
@@ -51,7 +51,7 @@ impl Arrival {
 
     /// The class of the transactions with which it can share a key, and the current `round` of bundles.
     fn sharing(&self, round: u64) -> Option<(u64, u64)> {
-        self.company.filter(|company| company.shares_keys).map(|company| (company.class, round))
+        self.class.filter(|class| class.shares_keys).map(|class| (class.hash, round))
     }
 }
 
@@ -430,7 +430,7 @@ mod tests {
             is_retry: false,
             was_bundled: false,
             is_ephemeral: false,
-            company: None,
+            class: None,
             held: 0,
         }
     }

@@ -33,7 +33,7 @@ pub(crate) use view::view_filters;
 use crate::check::Check;
 use crate::overflow::OnOverflow;
 use crate::plan::{Header, Name, PlanColumn, PlanTable};
-use crate::program::Followers;
+use crate::program::ViewsAndImages;
 use crate::template::{ItemUse, Source, TableUse, Template};
 use cql_schema::{Column, ColumnKind, Keyspace, Schema, Storage, Table, resolve};
 use cql_syntax::ast::{Marker, Select, Statement, StatementKind, Term};
@@ -84,7 +84,7 @@ pub fn prepare_at(
     binder.refuse_late_overflow()?;
     let checks = check::of_writes(&binder.tables)?;
     let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
-    let followers = Followers::of(schema, written)?;
+    let followers = ViewsAndImages::of(schema, written)?;
     let prepared = binder.finish(result, checks).with_followers(followers, version);
     if matches!(&statement.kind, StatementKind::Select(select) if select.clauses.snapshot) {
         snapshot::check_tables(prepared.template())?;

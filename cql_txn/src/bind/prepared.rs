@@ -6,7 +6,7 @@ use crate::Row;
 use crate::expr::{Builtin, Checks, Evaluator, Expr, Moment};
 use crate::once::Once;
 use crate::overflow::Warnings;
-use crate::program::{Followers, Program, Statement};
+use crate::program::{Program, Statement, ViewsAndImages};
 use crate::projection::Projection;
 use crate::semantics::CqlSemantics;
 use crate::template::{FilledPlan, KeyPart, PLAN_BYTES_MAX, PageRead, ReturningUse, Template, Value};
@@ -82,7 +82,7 @@ pub struct Prepared {
     /// The USING TIMESTAMP of a statement that drops columns.
     drop_time: Option<i64>,
     /// Those of the tables that it writes.
-    followers: Followers,
+    followers: ViewsAndImages,
     /// Whether it runs as a [`Program`].
     is_program: bool,
     /// The cluster version for which a read or write was prepared.
@@ -202,7 +202,7 @@ impl Prepared {
             extras,
             type_bytes: 0,
             drop_time: None,
-            followers: Followers::default(),
+            followers: ViewsAndImages::default(),
             is_program: false,
             version: ClusterVersion::V1,
         }
@@ -507,7 +507,7 @@ impl Prepared {
     }
 
     /// The batch log runs the part of a batch that Accord serves; see [`Program::around`].
-    pub(super) fn with_followers(self, followers: Followers, version: ClusterVersion) -> Self {
+    pub(super) fn with_followers(self, followers: ViewsAndImages, version: ClusterVersion) -> Self {
         let is_program =
             self.storage() == Storage::Accord && (!followers.is_empty() || !self.template.derived.is_empty());
         Self { followers, is_program, version, ..self }

@@ -28,8 +28,8 @@ const RETRY_PAUSE: Micros = Micros::from_millis(200);
 const RELEASE_DELAY: Micros = Micros::from_secs(5);
 
 /// How long a builder waits for each one of a lower rank: to report on a copy, and to take any other step.
-const COPY_PATIENCE: Micros = Micros(3 * REPORT_PERIOD.0);
-const STEP_PATIENCE: Micros = Micros::from_secs(2);
+const COPY_TIMEOUT: Micros = Micros(3 * REPORT_PERIOD.0);
+const STEP_TIMEOUT: Micros = Micros::from_secs(2);
 
 /// Work for the host, which answers each task with one call of [`Builder::on_result`].
 #[derive(Clone, PartialEq, Debug)]
@@ -311,13 +311,13 @@ impl Builder {
 
 impl Job {
     fn is_turn_of(&self, rank: u64, now: Micros) -> bool {
-        let patience = if self.stage == Stage::Copying { COPY_PATIENCE } else { STEP_PATIENCE };
+        let timeout = if self.stage == Stage::Copying { COPY_TIMEOUT } else { STEP_TIMEOUT };
         let before = match self.lead {
             Lead::Own => 0,
             Lead::Unknown => rank,
             Lead::Other => rank.max(1),
         };
-        before == 0 || now >= self.stored.1 + Micros(before * patience.0)
+        before == 0 || now >= self.stored.1 + Micros(before * timeout.0)
     }
 
     fn copy_next(

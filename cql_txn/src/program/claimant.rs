@@ -35,7 +35,7 @@ pub struct Interactive {
 pub(super) struct Claimant<C: SharedClaims> {
     claims: C,
     transaction: Option<Interactive>,
-    is_trial: bool,
+    is_dry_run: bool,
     /// Whether it may ask before its first loss.
     asks_early: bool,
     /// The longest turn of an interactive transaction.
@@ -62,7 +62,7 @@ impl<C: SharedClaims> Claimant<C> {
             // A program that waits for the whole turn keeps half of its time for guesses.
             turn_max: WAIT_MAX.max(Micros(timeout.0 / 8 * 3)),
             transaction,
-            is_trial: transaction.is_some() && kind == TxnKind::Read,
+            is_dry_run: transaction.is_some() && kind == TxnKind::Read,
             owner: transaction.map(|transaction| Owner::of_transaction(transaction.id)),
             has_joined: false,
             keys: KeySet::default(),
@@ -85,8 +85,8 @@ impl<C: SharedClaims> Claimant<C> {
         self.has_joined
     }
 
-    pub(super) fn is_trial(&self) -> bool {
-        self.is_trial
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.is_dry_run
     }
 
     /// Counts the miss of a guess that was made from stored rows, which another transaction must have changed.
@@ -113,7 +113,7 @@ impl<C: SharedClaims> Claimant<C> {
     /// Returns whether the request must wait instead of submitting `bound`.
     pub(super) fn before_submit(&mut self, bound: &Bound, guesser: &Guesser) -> Result<bool, Error> {
         let is_known = || self.claims.summary().may_contain(&bound.keys);
-        if self.is_trial {
+        if self.is_dry_run {
             if self.losses < LOSSES_BY_CHANCE && !is_known() {
                 return Ok(false);
             }
@@ -151,14 +151,14 @@ impl<C: SharedClaims> Claimant<C> {
         self.keys = self.keys.union(keys);
         let conflicts = self.transaction.map_or(0, |transaction| transaction.losses);
         let for_client = Micros(HOLD_MIN.0 << (conflicts.saturating_sub(LOSSES_BY_CHANCE) / 2).min(DOUBLINGS_MAX));
-        let for_step = if self.is_trial { Micros(0) } else { self.longest_step + self.longest_step };
+        let for_step = if self.is_dry_run { Micros(0) } else { self.longest_step + self.longest_step };
         let mut ask = Ask {
             keys: self.keys.clone(),
             losses: self.losses,
             hold: for_client.min(self.turn_max).max(for_step.min(WAIT_MAX)),
-            is_trial: self.is_trial,
+            is_dry_run: self.is_dry_run,
             // A guess cannot tell whether a COMMIT will conflict.
-            program: if self.transaction.is_none() { guesser.for_convoy() } else { None },
+            program: if self.transaction.is_none() { guesser.for_claim_group() } else { None },
         };
         self.claims.with(|claims| {
             // A turn has room for a read and a write.

@@ -1,13 +1,13 @@
 //! Finds the unique values that a write may give to its row, without reading that row.
 
-use super::followers::{Base, Followers, View};
+use super::followers::{Base, View, ViewsAndImages};
 use super::view_row::BaseRow;
 use crate::plan::{ColumnRef, Op, Plan, PlanWrite, Returning, Test, Value, WriteKind};
 use crate::row::{CellWrite, RowWrite};
 use protocol::{Bytes, Key, TableId};
 use std::collections::BTreeSet;
 
-impl Followers {
+impl ViewsAndImages {
     /// Each unique index in which `write` may add an entry, and the key of that entry. The key is empty if it depends on
     /// stored values.
     pub(crate) fn claims(&self, plan: &Plan<'_>, write: &PlanWrite<'_>) -> Vec<(TableId, Bytes)> {

@@ -4,7 +4,7 @@
 //! Such a request asks its node for a *claim* on the partitions that it reads. The node announces the claim to all nodes,
 //! which then hold back their newer writes to those partitions. Each consents once its earlier claims and writes there
 //! have ended. The request then reads rows that no longer change. The programs that wait behind it on its node run with
-//! it, as a *convoy*.
+//! it, as a *claim group*.
 //!
 //! A claim only delays the start of transactions. No replica knows of it, and no result depends on it. Every wait has a
 //! timeout, after which the worst outcome is another wrong guess or conflict.
@@ -15,7 +15,7 @@
 //! no claim on those partitions for up to 1 s.
 //!
 //! A node has at most 64 claims, 4,096 queued requests and 4,096 held writes. Further requests and writes go on without
-//! waiting. Convoys stay short if their keys have different replicas, because such transactions share no bundle.
+//! waiting. Claim groups stay short if their keys have different replicas, because such transactions share no bundle.
 
 mod gate;
 mod key_set;
@@ -146,7 +146,7 @@ struct Own {
     /// When it lapses, or ends if it has lapsed.
     until: Option<Micros>,
     announced_at: Micros,
-    convoy: Option<Members>,
+    claim_group: Option<Members>,
 }
 
 /// A claim of a peer.
@@ -161,8 +161,8 @@ struct Remote {
 struct Recent {
     until: Micros,
     hot_until: Micros,
-    /// The length of the next convoy, once one has run.
-    convoy_max: Option<usize>,
+    /// The length of the next claim group, once one has run.
+    claim_group_max: Option<usize>,
 }
 
 /// What a node has lately seen of some partitions.
@@ -292,7 +292,7 @@ impl Claims {
     }
 
     fn tick_own(&mut self, owner: Owner) {
-        self.dispatch_convoy(owner);
+        self.dispatch_claim_group(owner);
         let own = self.own.get_mut(&owner).expect("a timer ends only its own claim");
         let is_due = own.until.is_some_and(|until| until <= self.now);
         match own.phase {
@@ -428,13 +428,13 @@ impl Claims {
             losses: ask.losses,
             until: None,
             announced_at: self.now,
-            convoy: None,
+            claim_group: None,
         };
         if let Some(earlier) = self.own.remove(&owner) {
             own.claim.keys = own.claim.keys.union(&earlier.claim.keys);
-            own.convoy = earlier.convoy;
+            own.claim_group = earlier.claim_group;
             // A client cannot keep a claim by reading more and more.
-            own.until = earlier.until.filter(|_| ask.is_trial);
+            own.until = earlier.until.filter(|_| ask.is_dry_run);
         }
         self.remember(&ask.keys, Contention::Recent);
         self.own.insert(owner, own);
@@ -443,7 +443,7 @@ impl Claims {
     }
 
     fn end(&mut self, owner: Owner) {
-        self.dissolve_convoy(owner);
+        self.dissolve_claim_group(owner);
         let Some(own) = self.own.remove(&owner) else { return };
         match own.phase {
             Phase::Lapsed => return,
@@ -525,6 +525,6 @@ impl Claims {
         own.until.get_or_insert(self.now + own.claim.hold);
         own.claim.position.seniority = Reverse(own.losses.saturating_add(1));
         self.announce(owner);
-        self.admit_with_convoy(owner);
+        self.admit_with_claim_group(owner);
     }
 }

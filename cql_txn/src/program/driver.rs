@@ -223,14 +223,14 @@ impl<C: SharedClaims> Driver<C> {
     fn await_claim(&mut self, now: Micros) -> Result<(Stage, DriverAction), Aborted> {
         let claimant = self.claimant.as_mut().expect("only a claimant waits");
         // A trial is of use even without a claim.
-        let deadline = if claimant.is_trial() { Micros(self.deadline.0 / 3 * 2) } else { self.deadline };
+        let deadline = if claimant.is_dry_run() { Micros(self.deadline.0 / 3 * 2) } else { self.deadline };
         match claimant.take_admission(now) {
-            Some(admission) => self.guesser.restart(admission, !claimant.is_trial()),
+            Some(admission) => self.guesser.restart(admission, !claimant.is_dry_run()),
             None if now < deadline => {
                 let owner = claimant.owner().expect("it has asked");
                 return Ok((Stage::AwaitingClaim, DriverAction::Wait(owner, deadline - now)));
             }
-            None if claimant.is_trial() => self.claimant = None,
+            None if claimant.is_dry_run() => self.claimant = None,
             None => return Err(Aborted::Crowded),
         }
         // The caller may want the guess on another thread.
@@ -273,8 +273,8 @@ impl<C: SharedClaims> Driver<C> {
                 Verdict::Again(pause) => self.on_miss(pause),
             },
             // The partitions of another member may be to blame.
-            _ if self.guesser.dismiss_convoy() => {
-                invariant!(was_scout, "a leader's attempt follows the guess of its convoy");
+            _ if self.guesser.dismiss_claim_group() => {
+                invariant!(was_scout, "a leader's attempt follows the guess of its claim group");
                 Stage::Guessing
             }
             TxnAnswer::Refused => Stage::Refused,

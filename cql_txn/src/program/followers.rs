@@ -16,15 +16,15 @@ use std::sync::Arc;
 
 /// Each table that a program may write, with its followers if it [is followed](Table::is_followed).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Followers(Arc<BTreeMap<TableId, Option<Base>>>);
+pub(crate) struct ViewsAndImages(Arc<BTreeMap<TableId, Option<Base>>>);
 
-impl Serialize for Followers {
+impl Serialize for ViewsAndImages {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         BTreeMap::serialize(&self.0, serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Followers {
+impl<'de> Deserialize<'de> for ViewsAndImages {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         BTreeMap::deserialize(deserializer).map(|tables| Self(Arc::new(tables)))
     }
@@ -250,7 +250,7 @@ fn written_columns(plan: &Plan<'_>, write: &PlanWrite<'_>) -> Option<Vec<u16>> {
     matches!(write.kind, WriteKind::Insert | WriteKind::Update).then(|| columns.collect())
 }
 
-impl Followers {
+impl ViewsAndImages {
     pub(crate) fn of<'s>(
         schema: &Schema,
         written: impl Iterator<Item = (&'s Keyspace, &'s Table)>,

@@ -27,7 +27,7 @@ const PAUSE_MIN: Micros = Micros::from_millis(1);
 const PAUSE_MAX: Micros = Micros::from_millis(128);
 /// A guess on this many bytes may take milliseconds.
 const COSTLY_BYTES: usize = 128 << 10;
-/// A larger program runs in no convoy.
+/// A larger program runs in no claim group.
 const MEMBER_BYTES_MAX: usize = 8 << 10;
 
 const ADVICE: &str = "each changed row is read, and changes up to two partitions of each view or unique index, so \
@@ -51,8 +51,8 @@ pub struct Guesser {
     program: Program,
     keys_max: usize,
     schema_version: u64,
-    /// See [`Image::scouts_all`].
-    scouts_all: bool,
+    /// See [`Image::prefetches_all_rows`].
+    prefetches_all_rows: bool,
     /// See [`Program::bind`].
     may_share: bool,
     /// The fetches of the scouting read in flight.
@@ -64,8 +64,8 @@ pub struct Guesser {
     misses: u32,
     /// The footprint of the next attempt, if it needs no guess.
     given: Option<Footprint>,
-    /// The programs for which it is guessing, starting with its own. Empty unless it leads a convoy.
-    convoy: Vec<Arc<Program>>,
+    /// The programs for which it is guessing, starting with its own. Empty unless it leads a claim group.
+    claim_group: Vec<Arc<Program>>,
     /// See [`Self::take_shares`].
     shares: Option<Vec<Footprint>>,
 }
@@ -85,8 +85,8 @@ pub(super) fn scouted(footprint: Footprint, result: &Blob) -> Result<Vec<Scouted
     }
 }
 
-pub(super) fn image_of(scouted: &[Scouted], scouts_all: bool) -> Result<Image, Error> {
-    let mut image = Image::for_guess(scouts_all);
+pub(super) fn image_of(scouted: &[Scouted], prefetches_all_rows: bool) -> Result<Image, Error> {
+    let mut image = Image::for_guess(prefetches_all_rows);
     for (key, fetches, data) in scouted {
         image.load(key, Some(fetches), data).ok_or_else(super::damaged)?;
     }
@@ -124,11 +124,11 @@ impl Program {
 impl Guesser {
     /// `program` was bound for the schema of this version. No transaction gets more than `keys_max` keys.
     pub fn new(mut program: Program, schema_version: u64, keys_max: usize) -> Self {
-        let mut scouts_all = program.native.is_some();
+        let mut prefetches_all_rows = program.native.is_some();
         let mut may_share = program.native.is_none();
         for plan in program.work.statements().filter_map(super::Statement::decode) {
             program.uses += 1 + plan.steps.uses();
-            scouts_all |= program.work.followers.need_scouting(&plan);
+            prefetches_all_rows |= program.work.followers.need_scouting(&plan);
             may_share &= plan.steps.writes.iter().all(|write| can_share(&plan, write));
         }
         let needed = Footprint::new();
@@ -136,7 +136,7 @@ impl Guesser {
             program,
             keys_max,
             schema_version,
-            scouts_all,
+            prefetches_all_rows,
             may_share,
             scouting: None,
             scouted: Vec::new(),
@@ -144,7 +144,7 @@ impl Guesser {
             needed,
             misses: 0,
             given: None,
-            convoy: Vec::new(),
+            claim_group: Vec::new(),
             shares: None,
         }
     }
@@ -168,7 +168,7 @@ impl Guesser {
             // It may have keys of a dropped view.
             self.needed.clear();
             self.given = None;
-            self.dismiss_convoy();
+            self.dismiss_claim_group();
         }
         Ok(has_changed)
     }
@@ -185,7 +185,7 @@ impl Guesser {
 
     /// Whether [`Self::next_txn`] may take more than a few milliseconds.
     pub fn is_costly(&self) -> bool {
-        let members: usize = self.convoy.iter().map(|member| member.bytes()).sum();
+        let members: usize = self.claim_group.iter().map(|member| member.bytes()).sum();
         let bytes = self.program.bytes() + members + self.held_bytes();
         bytes > if self.program.is_metered() { COSTLY_BYTES / 8 } else { COSTLY_BYTES }
     }
@@ -216,21 +216,21 @@ impl Guesser {
     }
 
     /// Its program, if another guesser may guess for it.
-    pub(super) fn for_convoy(&self) -> Option<Arc<Program>> {
+    pub(super) fn for_claim_group(&self) -> Option<Arc<Program>> {
         let program = &self.program;
         let is_small = program.native.is_none() && !program.is_metered() && program.bytes() <= MEMBER_BYTES_MAX;
         (is_small && !program.work.is_abridged).then(|| Arc::new(program.clone()))
     }
 
     /// Drops the rows that it has seen before its wait for a claim.
-    pub(super) fn restart(&mut self, admission: Admission, scouts_all: bool) {
+    pub(super) fn restart(&mut self, admission: Admission, prefetches_all_rows: bool) {
         self.scouted.clear();
         self.rounds = 0;
         self.given = None;
-        self.scouts_all |= scouts_all;
+        self.prefetches_all_rows |= prefetches_all_rows;
         match admission {
             Admission::Alone => {}
-            Admission::Lead(programs) => self.convoy = programs,
+            Admission::Lead(programs) => self.claim_group = programs,
             Admission::Follow(footprint) => self.given = Some(footprint),
         }
     }
@@ -240,23 +240,23 @@ impl Guesser {
         self.shares.take()
     }
 
-    /// Goes on alone. Returns whether it was guessing for a convoy.
-    pub(super) fn dismiss_convoy(&mut self) -> bool {
-        if self.convoy.is_empty() {
+    /// Goes on alone. Returns whether it was guessing for a claim group.
+    pub(super) fn dismiss_claim_group(&mut self) -> bool {
+        if self.claim_group.is_empty() {
             return false;
         }
-        self.convoy.clear();
+        self.claim_group.clear();
         self.shares = Some(Vec::new());
         self.restart(Admission::Alone, true);
         true
     }
 
-    /// Guesses each member of the convoy after the writes of those before it. Returns what must be scouted first.
-    fn guess_convoy(&mut self) -> Result<Option<Footprint>, Error> {
+    /// Guesses each member of the claim group after the writes of those before it. Returns what must be scouted first.
+    fn guess_claim_group(&mut self) -> Result<Option<Footprint>, Error> {
         let mut image = image_of(&self.scouted, true)?;
         let mut lacking = Footprint::new();
         let mut footprints = Vec::new();
-        for member in &self.convoy {
+        for member in &self.claim_group {
             let mut run = Run::new(&member.work, None, image);
             for step in &member.work.steps {
                 drop(run.step(step, true));
@@ -266,13 +266,13 @@ impl Guesser {
             footprints.push(image.take_footprint());
         }
         if lacking.is_empty() {
-            self.convoy.clear();
+            self.claim_group.clear();
             self.given = Some(footprints.remove(0));
             self.shares = Some(footprints);
         } else if self.may_scout() && lacking.len() <= self.keys_max {
             return Ok(Some(lacking));
         } else {
-            self.dismiss_convoy();
+            self.dismiss_claim_group();
         }
         Ok(None)
     }
@@ -292,15 +292,15 @@ impl Guesser {
             return Err(Error::invalid(At::NOWHERE, pause.reason()));
         }
         self.scouting = None;
-        if !self.convoy.is_empty()
-            && let Some(lacking) = self.guess_convoy()?
+        if !self.claim_group.is_empty()
+            && let Some(lacking) = self.guess_claim_group()?
         {
             return Ok(self.scout(lacking));
         }
         let mut footprint = if let Some(given) = self.given.take() {
             given
         } else {
-            let mut image = self.program.guess(image_of(&self.scouted, self.scouts_all || self.misses > 0)?);
+            let mut image = self.program.guess(image_of(&self.scouted, self.prefetches_all_rows || self.misses > 0)?);
             let lacking = image.take_decisive();
             if !lacking.is_empty() && self.may_scout() {
                 self.check_keys(&lacking)?;
@@ -361,7 +361,7 @@ impl Guesser {
             match scouted(footprint, result) {
                 Ok(data) => self.scouted.extend(data),
                 // The rows of all members together may exceed a limit.
-                Err(_) if self.dismiss_convoy() => {}
+                Err(_) if self.dismiss_claim_group() => {}
                 Err(_) if result::refusal_of_size(result).is_some() && self.abridge() => {}
                 Err(error) => return Err(self.with_advice(error)),
             }

@@ -93,7 +93,7 @@ pub(crate) struct Image {
     /// Whether the coordinator runs the program only to find its footprint.
     pub(super) is_guess: bool,
     /// Whether any row of a table may decide about the footprint.
-    pub(super) scouts_all: bool,
+    pub(super) prefetches_all_rows: bool,
     /// See [`Work::is_selective`].
     pub(super) is_selective: bool,
     /// See [`Work::is_abridged`].
@@ -110,7 +110,7 @@ impl Image {
             at,
             meter: Meter::new(true),
             is_guess: false,
-            scouts_all: false,
+            prefetches_all_rows: false,
             is_selective: false,
             is_abridged: false,
             deciding: Vec::new(),
@@ -120,8 +120,8 @@ impl Image {
     }
 
     /// All that the replicas return was live when they read it, so a guess needs no clock.
-    pub(super) fn for_guess(scouts_all: bool) -> Self {
-        Self { is_guess: true, scouts_all, ..Self::new(Timestamp::NONE) }
+    pub(super) fn for_guess(prefetches_all_rows: bool) -> Self {
+        Self { is_guess: true, prefetches_all_rows, ..Self::new(Timestamp::NONE) }
     }
 
     /// Prepares a run of `work`.
@@ -181,9 +181,9 @@ impl Image {
             return;
         };
         let selection = self.deciding(key.table);
-        let scouts_all = self.scouts_all;
+        let prefetches_all_rows = self.prefetches_all_rows;
         let partition = self.partition(key);
-        if scouts_all && partition.answer(&scope, &selection).is_none() {
+        if prefetches_all_rows && partition.answer(&scope, &selection).is_none() {
             partition.decisive.add(scope.clone(), &selection);
         }
         partition.used.get_or_insert_default().add(scope, &selection);
@@ -239,7 +239,7 @@ impl Image {
             meter: &self.meter,
             selection: if self.is_selective { selection } else { Selection::WHOLE },
             limit: limit.unwrap_or(u32::MAX),
-            is_decisive: is_decisive || self.scouts_all,
+            is_decisive: is_decisive || self.prefetches_all_rows,
         }
     }
 
@@ -275,7 +275,7 @@ impl Image {
     /// Records that the run must know how long each column of a written row lives.
     pub(super) fn need_outlines(&mut self, key: &Key, name: &[u8]) {
         let known = self.deciding(key.table);
-        let is_decisive = self.scouts_all;
+        let is_decisive = self.prefetches_all_rows;
         self.partition(key).need_outlines(name, &known, is_decisive);
     }
 

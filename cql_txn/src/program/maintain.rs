@@ -4,7 +4,7 @@ mod abridged;
 mod selective;
 
 use super::fetch::{Fetch, Rows};
-use super::followers::{Base, Followers, View};
+use super::followers::{Base, View, ViewsAndImages};
 use super::image::Image;
 use super::view_row::{BaseRow, ViewRow};
 use super::{Statement, unique};
@@ -21,7 +21,7 @@ const LISTED_MAX: usize = 5;
 
 /// The changes of one step to the views.
 pub(super) struct Maintenance<'m> {
-    followers: &'m Followers,
+    followers: &'m ViewsAndImages,
     image: &'m mut Image,
     /// Whether a later step may read what this one writes.
     is_read_later: bool,
@@ -36,7 +36,7 @@ pub(super) struct Maintenance<'m> {
 }
 
 impl<'m> Maintenance<'m> {
-    pub(super) fn new(followers: &'m Followers, image: &'m mut Image, is_read_later: bool) -> Self {
+    pub(super) fn new(followers: &'m ViewsAndImages, image: &'m mut Image, is_read_later: bool) -> Self {
         Self {
             followers,
             image,
@@ -110,7 +110,7 @@ impl<'m> Maintenance<'m> {
                     names.extend(found.into_iter().map(|name| (name, is_fetched)));
                 }
             } else if base.needs_row(clustering_of(name)?, written_columns(value).as_deref()) {
-                names.insert(name.clone(), self.image.need_row(key, name, &selection, self.image.scouts_all));
+                names.insert(name.clone(), self.image.need_row(key, name, &selection, self.image.prefetches_all_rows));
             }
         }
         Some(names)

@@ -8,7 +8,7 @@ use super::followers::{Base, View};
 use super::guesser::{image_of, scouted};
 use super::image::Image;
 use super::view_row::{BaseRow, ViewRow};
-use super::{Followers, Program, damaged};
+use super::{Program, ViewsAndImages, damaged};
 use crate::Bound;
 use crate::row::{CellWrite, Depth, RowWrite, Selection, name_of};
 use cql_schema::{Keyspace, Schema, Table};
@@ -52,7 +52,7 @@ impl Pairs {
     pub fn new(schema: &Schema, keyspace: &Keyspace, view: &Table, rows: Vec<EntryPosition>) -> Result<Self, Error> {
         let unknown = || Error::server("the schema does not link the view to a base table");
         let table = view.view().and_then(|view| keyspace.tables.get(view.base)).ok_or_else(unknown)?;
-        let followers = Followers::of(schema, [(keyspace, table)].into_iter())?;
+        let followers = ViewsAndImages::of(schema, [(keyspace, table)].into_iter())?;
         let base = followers.of_table(table.id).ok_or_else(unknown)?.clone();
         let view = base.views.iter().find(|other| other.id == view.id).ok_or_else(unknown)?.clone();
         let mut pairs =

@@ -111,7 +111,7 @@ fn outcome(head: &Head, work: &Work, at: Timestamp, data: &[(Key, Bytes)]) -> Re
         image.load(key, head.fetches_of(key), data).ok_or_else(damaged)?;
     }
     let mut run = Run::new(work, head.native.as_ref(), image);
-    invariant!(!run.image.is_guess && !run.image.scouts_all, "an execution checks its digests and its keys");
+    invariant!(!run.image.is_guess && !run.image.prefetches_all_rows, "an execution checks its digests and its keys");
     let result = run.steps()?;
     if run.image.has_missed_read() || work.commits && run.image.has_undeclared_write() {
         let result = result::missed(&super::encode(&run.image.into_footprint()));

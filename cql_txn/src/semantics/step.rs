@@ -7,7 +7,7 @@ use super::{collect, execute, unreadable};
 use crate::expr::{Builtin, Evaluator, Expr};
 use crate::overflow::{self, OnOverflow, Warnings};
 use crate::plan::{Derived, Fetched, Op, Plan, PlanWrite, Read, ReadMode, Value, fetched_of};
-use crate::program::{Followers, Image, Statement};
+use crate::program::{Image, Statement, ViewsAndImages};
 use crate::row::{Depth, Selection};
 use cql_value::encoding::put_nullable;
 use cql_value::error::Error;
@@ -30,7 +30,7 @@ struct Step<'s> {
 /// Returns the statement's result, and its writes, which are not applied yet.
 pub(crate) fn run(
     statement: &Statement,
-    followers: &Followers,
+    followers: &ViewsAndImages,
     image: &mut Image,
     is_read_later: bool,
 ) -> Result<Execution, Failure> {

@@ -23,7 +23,7 @@ const PIECE_BYTES: usize = 64 << 10;
 const WINDOW_BYTES: usize = 8 << 20;
 
 /// The bytes at the start of a connection that include the dialler's id.
-const GREETING_BYTES: usize = 21;
+const HELLO_BYTES: usize = 21;
 
 /// The pause after a failed `accept`, which may fail again at once if the process has no file descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
@@ -162,25 +162,25 @@ async fn serve(network: Arc<Network>, proxy: Proxy) {
 }
 
 /// The node that has sent a hello or a request for the metadata. `crates/transport` has both layouts.
-fn dialler(greeting: &[u8; GREETING_BYTES]) -> Option<NodeId> {
-    let at = match &greeting[..4] {
+fn dialler(hello: &[u8; HELLO_BYTES]) -> Option<NodeId> {
+    let at = match &hello[..4] {
         b"ACHI" => 17,
         b"ACDR" => 12,
         _ => return None,
     };
-    Some(NodeId(u32::from_be_bytes(*greeting[at..].first_chunk()?)))
+    Some(NodeId(u32::from_be_bytes(*hello[at..].first_chunk()?)))
 }
 
 /// Forwards one connection until either side or a fault closes it. Closes it at once if the target is down.
 async fn join(network: Arc<Network>, mut near: TcpStream, to: NodeId, target: SocketAddr) -> Option<()> {
-    let mut greeting = [0; GREETING_BYTES];
-    near.read_exact(&mut greeting).await.ok()?;
-    let from = dialler(&greeting)?;
+    let mut hello = [0; HELLO_BYTES];
+    near.read_exact(&mut hello).await.ok()?;
+    let from = dialler(&hello)?;
     network.wait_for((from, to), |direction| !direction.is_silent).await;
     let mut far = TcpStream::connect(target).await.ok()?;
     near.set_nodelay(true).ok()?;
     far.set_nodelay(true).ok()?;
-    far.write_all(&greeting).await.ok()?;
+    far.write_all(&hello).await.ok()?;
     let (near_in, near_out) = near.into_split();
     let (far_in, far_out) = far.into_split();
     tokio::select! {

@@ -44,7 +44,7 @@ impl NodeClaims {
             return None;
         }
         let (id, waiter) = self.with(|claims| {
-            if claims.is_in_convoy(txn.owner) {
+            if claims.is_in_claim_group(txn.owner) {
                 return None;
             }
             let owner = txn.owner.replace(Owner::PASSED);

@@ -4,7 +4,7 @@
 
 use crate::backend::{Answer, Reason};
 use crate::error::Error;
-use crate::reservation::result_of;
+use crate::limits::reservation::result_of;
 use cql_txn::Schema;
 use protocol::{Blob, TableId};
 use std::collections::BTreeSet;

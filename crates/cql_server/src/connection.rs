@@ -3,11 +3,11 @@
 //! All requests from one socket read are handled before their responses are sent in one write. Later responses collect
 //! in the [`Outbox`] and wake the task once.
 
-use crate::admission::ConnectionSlot;
 use crate::codec::{Cut, Input, Output};
 use crate::envelope::Prefix;
 use crate::error::Error;
-use crate::intake::Receiving;
+use crate::limits::admission::ConnectionSlot;
+use crate::limits::intake::Receiving;
 use crate::outbox::Outbox;
 use crate::server::Server;
 use crate::session::{Session, Step};

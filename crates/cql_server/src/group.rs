@@ -1,15 +1,15 @@
 //! The state that the threads of one client port share: its limits, prepared statements, traces and lease.
 
-use crate::admission::{ConnectionSlot, ConnectionSlots, InFlight};
 use crate::clients::{ClientInfo, Clients};
 use crate::config::PortConfig;
 use crate::files::{connections_within, files_max};
-use crate::heavy::Turns;
-use crate::intake::Intake;
+use crate::limits::admission::{ConnectionSlot, ConnectionSlots, InFlight};
+use crate::limits::heavy::Turns;
+use crate::limits::intake::Intake;
+use crate::limits::shares::Shares;
 use crate::outbox::UnsentBytes;
 use crate::requests::exchange::Exchange;
 use crate::security::lease::Renewals;
-use crate::shares::Shares;
 use crate::statements::PreparedStatements;
 use crate::statistics::Statistics;
 use crate::traces::Traces;
@@ -34,7 +34,7 @@ pub struct PortGroup {
     pub(crate) held_input: AtomicUsize,
     /// Bytes above `handshake_max_bytes` that connections without a proven key hold.
     pub(crate) held_unproven: AtomicUsize,
-    /// See [`crate::holding::Holding`].
+    /// See [`crate::limits::holding::Holding`].
     pub(crate) held_rows: AtomicUsize,
     pub(crate) intake: Intake,
     is_short_of_memory: AtomicBool,

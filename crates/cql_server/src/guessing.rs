@@ -3,8 +3,8 @@
 use crate::backend::{Answer, NewTxn, Reason};
 use crate::claims::NodeClaims;
 use crate::error::Error;
-use crate::heavy;
-use crate::holding::Holding;
+use crate::limits::heavy;
+use crate::limits::holding::Holding;
 use crate::reply::{Reply, dropped};
 use crate::server::Server;
 use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Interactive, Program, TxnAnswer};
@@ -95,7 +95,7 @@ pub(crate) async fn run(
                 drop(last.take());
                 reply.origin().submit(txn, move |answer, txn_trace| drop(sender.send((answer, txn_trace))));
                 let (answer, txn_trace) = receiver.await.map_err(|_| dropped(kind))?;
-                reply.running.record_step(crate::reservation::result_bytes(&answer));
+                reply.running.record_step(crate::limits::reservation::result_bytes(&answer));
                 reply.meter.rounds += 1;
                 driver.on_answer(answer.for_driver())?;
                 last = Some((answer, txn_trace));
@@ -109,7 +109,7 @@ pub(crate) async fn run(
             DriverAction::Return(result) => return Ok((result.clone(), decode_result(&result)?)),
             DriverAction::Report => {
                 let (answer, txn_trace) = last.expect("a report follows an answer");
-                let encoded = crate::reservation::result_of(&answer).cloned().unwrap_or_default();
+                let encoded = crate::limits::reservation::result_of(&answer).cloned().unwrap_or_default();
                 let result = reply.record(answer, txn_trace);
                 reply.record_guesses(driver.scouts(), driver.guesser().misses());
                 return Ok((encoded, result?));

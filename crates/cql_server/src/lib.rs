@@ -3,13 +3,10 @@
 //! `codec` splits socket bytes into envelopes and `request` decodes them. A `session` answers each request from the
 //! system tables or passes it to the node through [`Backend`]. Responses collect in the connection's `outbox` until its
 //! task writes them in one batch. The port runs on one thread and makes no consensus decisions.
-//!
-//! Compression is not implemented.
 
 #[cfg(test)]
 extern crate self as cql_server;
 
-mod admission;
 mod backend;
 mod batch;
 mod cache;
@@ -27,30 +24,23 @@ mod files;
 pub mod fuzzing;
 mod group;
 mod guessing;
-mod heavy;
-mod holding;
-mod intake;
-mod load;
+mod limits;
 mod local_read;
 mod local_reply;
 mod members;
 mod negotiate;
 mod outbox;
-mod pacing;
 mod payload;
 mod port;
 mod reply;
 mod request;
 mod requests;
-mod reservation;
 mod response;
 mod scan;
-mod scan_permits;
 mod schema_events;
 mod security;
 mod server;
 mod session;
-mod shares;
 mod snapshots;
 mod statement;
 mod statements;

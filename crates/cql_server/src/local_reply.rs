@@ -18,7 +18,7 @@ pub(crate) struct LocalReply {
     server: Rc<Server>,
     outbox: Rc<Outbox>,
     pub(crate) statement: Arc<Statement>,
-    manner: ReplyOptions,
+    reply_options: ReplyOptions,
     traced: Option<Traced>,
     state: Option<Box<[u8]>>,
     /// Sent with the rows.
@@ -30,14 +30,14 @@ impl LocalReply {
         server: &Rc<Server>,
         outbox: &Rc<Outbox>,
         statement: &Arc<Statement>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Self {
-        let traced = manner.asked.session.then(|| server.trace(outbox, &statement.redacted_text()));
+        let traced = reply_options.asked.session.then(|| server.trace(outbox, &statement.redacted_text()));
         Self {
             server: Rc::clone(server),
             outbox: Rc::clone(outbox),
             statement: Arc::clone(statement),
-            manner,
+            reply_options,
             traced,
             state: None,
             warnings: Vec::new(),
@@ -59,7 +59,7 @@ impl LocalReply {
     pub(crate) fn send(&self, warnings: &[String], write: impl FnOnce(&mut Vec<u8>)) {
         let state = self.state.as_deref().map(|state| (TRANSACTION_KEY, state));
         let prefix = Prefix { warnings, payload: state.as_slice(), ..self.end_trace(None) };
-        self.outbox.send(self.manner.stream, opcode::RESULT, prefix, write);
+        self.outbox.send(self.reply_options.stream, opcode::RESULT, prefix, write);
     }
 
     /// Sends all rows of the statement.
@@ -71,14 +71,14 @@ impl LocalReply {
     pub(crate) fn send_page(&self, rows: &[Vec<Cell>], next: Option<&[u8]>) {
         match self.statement.columns() {
             Some(columns) => {
-                self.send(&self.warnings, |body| put_page(body, columns, self.manner.metadata, rows, next))
+                self.send(&self.warnings, |body| put_page(body, columns, self.reply_options.metadata, rows, next))
             }
             None => self.fail(&Error::Server("internal error: rows without result columns".into())),
         }
     }
 
     pub(crate) fn fail(&self, error: &Error) {
-        self.outbox.send_error(self.manner.stream, self.end_trace(Some(error)), error);
+        self.outbox.send_error(self.reply_options.stream, self.end_trace(Some(error)), error);
     }
 
     /// Stores the trace before the response is sent, so that it exists when the client queries it.

@@ -1,7 +1,7 @@
 //! Starts the connections of a port that has TLS turned on.
 
-use crate::admission::ConnectionSlot;
 use crate::connection::Connection;
+use crate::limits::admission::ConnectionSlot;
 use crate::port::LogThrottle;
 use crate::server::Server;
 use std::cell::RefCell;

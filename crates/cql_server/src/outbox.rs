@@ -1,10 +1,10 @@
 //! The outgoing side of one connection, shared by its task and its requests in flight.
 
-use crate::admission::Permit;
 use crate::codec::Output;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
-use crate::load::Load;
+use crate::limits::admission::Permit;
+use crate::limits::load::Load;
 use crate::requests::Running;
 use crate::statistics::ANONYMOUS;
 use cql_txn::roles::Actor;

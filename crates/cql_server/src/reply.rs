@@ -1,14 +1,14 @@
 //! Turns the outcome of a transaction into the response to its client.
 
-use crate::admission::Permit;
 use crate::backend::{Answer, NewTxn, QuorumOptions, Reason};
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
-use crate::heavy;
-use crate::holding::Holding;
+use crate::limits::admission::Permit;
+use crate::limits::heavy;
+use crate::limits::holding::Holding;
+use crate::limits::reservation::Origin;
 use crate::payload::{RequestOptions, Trace};
 use crate::requests::Running;
-use crate::reservation::Origin;
 use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
 use crate::security::Concealment;
 use crate::server::Server;

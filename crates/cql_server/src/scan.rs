@@ -2,11 +2,11 @@
 
 use crate::backend::{Answer, Backend, Listed, NewTxn, QuorumOptions};
 use crate::error::Error;
-use crate::heavy;
-use crate::holding::Holding;
+use crate::limits::heavy;
+use crate::limits::holding::Holding;
+use crate::limits::reservation::{Origin, result_bytes, result_of};
+use crate::limits::scan_permits::{permits, step_cost_max};
 use crate::reply::{Reply, dropped, not_applied, unknown};
-use crate::reservation::{Origin, result_bytes, result_of};
-use crate::scan_permits::{permits, step_cost_max};
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
 use cql_txn::{Bound, Outcome, Prepared, Row, Scan, ScanStep, Scanned, TxnResult};

@@ -1,6 +1,5 @@
 //! The state that the connections of one thread of a port share.
 
-use crate::admission::{Admission, Permit};
 use crate::backend::Backend;
 use crate::clients::Clients;
 use crate::closed_columns::ClosedColumns;
@@ -8,6 +7,7 @@ use crate::config::PortConfig;
 use crate::envelope::{Prefix, opcode};
 use crate::error::Error;
 use crate::group::PortGroup;
+use crate::limits::admission::{Admission, Permit};
 use crate::outbox::{Outbox, Subscriptions, replace_share};
 use crate::requests::Requests;
 use crate::response::{put_node_event, put_schema_event};

@@ -27,8 +27,9 @@ use crate::client_metadata::ClientMetadata;
 use crate::clients::Client;
 use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
-use crate::heavy;
-use crate::load::Weight;
+use crate::limits::heavy;
+use crate::limits::load::Weight;
+use crate::limits::shares::LocalLoad;
 use crate::local_reply::LocalReply;
 use crate::outbox::{Outbox, Subscriptions};
 use crate::payload::RequestOptions;
@@ -38,7 +39,6 @@ use crate::requests::{Phase, Running};
 use crate::response::{Metadata, put_prepared, put_set_keyspace, put_void};
 use crate::security::{login, role_statement};
 use crate::server::{Server, size_of_values};
-use crate::shares::LocalLoad;
 use crate::statement::{Plan, Statement, Target};
 use crate::statistics::Meter;
 use crate::system::is_system_keyspace;
@@ -245,8 +245,8 @@ impl Session {
                         .map_err(|error| self.blame_schema(error, &parameters, &schema))?,
                 };
                 let metadata = self.metadata.for_execute(&statement, result_metadata_id, parameters.skip_metadata)?;
-                let manner = ReplyOptions { stream, metadata, asked };
-                self.run_measured(&statement, &schema, &parameters, manner)?;
+                let reply_options = ReplyOptions { stream, metadata, asked };
+                self.run_measured(&statement, &schema, &parameters, reply_options)?;
             }
             Request::Batch(batch) => self.batch(stream, &batch, asked)?,
         }
@@ -338,11 +338,11 @@ impl Session {
         statement: &Arc<Statement>,
         schema: &Schema,
         parameters: &Parameters<'_>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         self.authorize(statement)?;
         if let Some(regime) = Regime::of(statement) {
-            self.begin_request(manner.stream, Some(statement), regime)?;
+            self.begin_request(reply_options.stream, Some(statement), regime)?;
         }
         let reordered;
         let values = match &parameters.names {
@@ -357,9 +357,9 @@ impl Session {
             && !matches!(statement.plan(), Plan::System(_) | Plan::Describe(_) | Plan::Use(_))
             && !snapshots::reads_in_transaction(statement, state)
         {
-            return self.run_in_transaction(statement, state, values, parameters, manner);
+            return self.run_in_transaction(statement, state, values, parameters, reply_options);
         }
-        let echoing = |session: &Self| session.local_reply(statement, manner).echoing(parameters.transaction);
+        let echoing = |session: &Self| session.local_reply(statement, reply_options).echoing(parameters.transaction);
         match statement.plan() {
             Plan::Control(_) => Err(interactive::lacks_state()),
             Plan::System(select) if select.feed().is_some() => {
@@ -373,20 +373,24 @@ impl Session {
             Plan::System(select) => self.read_system(select, values, echoing(self)),
             Plan::Describe(describe) => self.describe(describe, &echoing(self)),
             Plan::Use(keyspace) => self.use_keyspace(keyspace, schema, &echoing(self)),
-            Plan::ResetStatistics(_, record) => self.reset_statistics(*record, &self.local_reply(statement, manner)),
+            Plan::ResetStatistics(_, record) => {
+                self.reset_statistics(*record, &self.local_reply(statement, reply_options))
+            }
             Plan::AlterSystemKeyspace(name) => {
                 let warnings = [format!("ALTER KEYSPACE {name} has no effect: the cluster places its own data")];
-                self.local_reply(statement, manner).send(&warnings, put_void);
+                self.local_reply(statement, reply_options).send(&warnings, put_void);
                 Ok(())
             }
-            Plan::CancelSnapshot(number) => self.cancel_snapshot(*number, statement, manner),
-            Plan::Stop(stop) => self.run_stop(*stop, self.local_reply(statement, manner)),
-            Plan::Roles(parsed) => self.run_on_roles(parsed, statement, values, manner),
-            Plan::Explain(explain) => self.explain(statement, explain, schema, values, parameters, manner),
+            Plan::CancelSnapshot(number) => self.cancel_snapshot(*number, statement, reply_options),
+            Plan::Stop(stop) => self.run_stop(*stop, self.local_reply(statement, reply_options)),
+            Plan::Roles(parsed) => self.run_on_roles(parsed, statement, values, reply_options),
+            Plan::Explain(explain) => self.explain(statement, explain, schema, values, parameters, reply_options),
             Plan::Language(prepared) if !self.is_schema_current && prepared.storage() != Storage::Hardened => {
                 Err(self.stale_schema())
             }
-            Plan::Language(prepared) => self.run_language(statement, prepared, schema, values, parameters, manner),
+            Plan::Language(prepared) => {
+                self.run_language(statement, prepared, schema, values, parameters, reply_options)
+            }
         }
     }
 
@@ -404,18 +408,19 @@ impl Session {
     fn reply(
         &self,
         statement: &Arc<Statement>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
         kind: TxnKind,
         bytes: usize,
     ) -> Result<Reply, Error> {
         let is_behind = self.server.backend().is_time_behind();
-        let warning = if is_behind { old_time::check(statement, manner, kind)? } else { None };
+        let warning = if is_behind { old_time::check(statement, reply_options, kind)? } else { None };
         let own = statement.weight();
         let bytes = if own >= HEAVY_STATEMENT_BYTES { bytes + own } else { bytes };
         let weight = Weight { bytes, returns_rows: statement.columns().is_some() };
         let permit = self.admit(weight)?;
         let running = self.start_request(Phase::Acting)?;
-        let mut reply = Reply::new((Rc::clone(&self.server), permit), running, Arc::clone(statement), manner, kind);
+        let mut reply =
+            Reply::new((Rc::clone(&self.server), permit), running, Arc::clone(statement), reply_options, kind);
         if let Some(warning) = warning {
             reply.warn(warning);
         }
@@ -435,13 +440,13 @@ impl Session {
         parsed: &RoleStatement,
         statement: &Arc<Statement>,
         values: &[Value<'_>],
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         let kind = if matches!(parsed, RoleStatement::List(_)) { TxnKind::Read } else { TxnKind::Write };
-        if !values.is_empty() || kind == TxnKind::Write && manner.asked.request_id.is_some() {
+        if !values.is_empty() || kind == TxnKind::Write && reply_options.asked.request_id.is_some() {
             return Err(Error::Invalid("a role statement takes neither bound values nor a request id".into()));
         }
-        let reply = self.reply(statement, manner, kind, 0)?;
+        let reply = self.reply(statement, reply_options, kind, 0)?;
         tokio::task::spawn_local(role_statement::run(
             Rc::clone(&self.server),
             self.user.clone(),
@@ -451,8 +456,8 @@ impl Session {
         Ok(())
     }
 
-    fn local_reply(&self, statement: &Arc<Statement>, manner: ReplyOptions) -> LocalReply {
-        LocalReply::new(&self.server, &self.outbox, statement, manner)
+    fn local_reply(&self, statement: &Arc<Statement>, reply_options: ReplyOptions) -> LocalReply {
+        LocalReply::new(&self.server, &self.outbox, statement, reply_options)
     }
 
     fn use_keyspace(&mut self, keyspace: &str, schema: &Schema, reply: &LocalReply) -> Result<(), Error> {

@@ -2,9 +2,9 @@
 
 use crate::config::PortConfig;
 use crate::error::Error;
+use crate::limits::reservation::RecentAllowance;
 use crate::local_read::LocalRead;
 use crate::request::Values;
-use crate::reservation::RecentAllowance;
 use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
 use crate::statistics::{Label, Record};
 use crate::system::requests::Stop;

@@ -60,7 +60,7 @@ pub(crate) fn read(
         } else if let Some(query) = &vector_query {
             pass.search(*range, query)?;
         } else {
-            pass.go_through(*range)?;
+            pass.scan_range(*range)?;
         }
         // Another replica may read the keys before the next range.
         pass.close_part();
@@ -100,7 +100,7 @@ impl Pass<'_> {
 
     /// Reads the rows of `range` that may have the nearest vectors.
     fn search(&mut self, range: Range, query: &VectorQuery) -> Result<(), Error> {
-        let Some(parts) = self.nearest_in(range, query)? else { return self.go_through(range) };
+        let Some(parts) = self.nearest_in(range, query)? else { return self.scan_range(range) };
         for rows in parts {
             if rows.first().is_none_or(|first| !self.reach(&first.key)) {
                 continue;
@@ -142,7 +142,7 @@ impl Pass<'_> {
     }
 
     /// Reads all partitions of `range`.
-    fn go_through(&mut self, range: Range) -> Result<(), Error> {
+    fn scan_range(&mut self, range: Range) -> Result<(), Error> {
         let mut span = self.span_of(range);
         // The bytes before the name in the stored keys of the last partition.
         let mut prefix = Vec::new();
@@ -160,7 +160,7 @@ impl Pass<'_> {
         let Self { config, snapshot, buffers, .. } = *self;
         let mut current: Option<Key> = None;
         let mut bytes = 0;
-        let mut is_narrow = true;
+        let mut is_fully_buffered = true;
         let mut hold = |stored: &[u8], value: &[u8]| {
             if current.is_none() || !stored.starts_with(prefix) {
                 if let Some(previous) = current.take() {
@@ -176,13 +176,13 @@ impl Pass<'_> {
                 current = Some(key);
                 bytes = 0;
             }
-            is_narrow =
+            is_fully_buffered =
                 self.entries.len() < NARROW_ENTRIES.get() && bytes <= NARROW_BYTES && value.len() <= COPIED_BYTES_MAX;
-            if is_narrow {
+            if is_fully_buffered {
                 bytes += value.len();
                 self.entries.push((Bytes::copy_of(&stored[prefix.len()..]), Bytes::copy_of(value)));
             }
-            Ok::<_, Error>(is_narrow)
+            Ok::<_, Error>(is_fully_buffered)
         };
         let mut held = Ok(true);
         fetch::visit(config, snapshot, buffers, span, &mut |stored, value| {
@@ -190,7 +190,7 @@ impl Pass<'_> {
             matches!(held, Ok(true))
         })?;
         held?;
-        if let Some(last) = current.take_if(|_| is_narrow) {
+        if let Some(last) = current.take_if(|_| is_fully_buffered) {
             self.take(last, true)?;
         }
         Ok(current)
@@ -274,12 +274,12 @@ impl Pass<'_> {
     }
 
     /// Runs the body on the partition whose entries are held.
-    fn take(&mut self, key: Key, is_narrow: bool) -> Result<(), Error> {
+    fn take(&mut self, key: Key, is_fully_buffered: bool) -> Result<(), Error> {
         let mut cost = RangeRead::PARTITION_COST + self.entries.iter().map(|(_, value)| cost_of(value)).sum::<u64>();
         let is_unread = self.skip_unread(&key);
         let is_read = match self.reader.as_mut().filter(|_| !is_unread) {
             None => false,
-            Some(reader) if is_narrow => reader.read(&key, &mut Held(&self.entries)),
+            Some(reader) if is_fully_buffered => reader.read(&key, &mut Held(&self.entries)),
             Some(reader) if reader.uses_row_index() => false,
             Some(reader) => {
                 let layers = layers(self.config, self.snapshot, self.buffers, &key);

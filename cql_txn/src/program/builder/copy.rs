@@ -4,7 +4,7 @@ use super::{BuildTask, TaskResult};
 use crate::program::fetch::{Fetch, Footprint, PIECE_BYTES, Rows};
 use crate::program::guesser::{Scouted, image_of, scouted};
 use crate::program::run::Run;
-use crate::program::{Followers, Program, Step, Work, damaged, decode};
+use crate::program::{Program, Step, ViewsAndImages, Work, damaged, decode};
 use crate::row::image::CellPosition;
 use crate::row::{Selection, span_of};
 use crate::{Outcome, Rejection, decode_result, result};
@@ -105,7 +105,7 @@ impl Copy {
         invariant!(self.piece.is_none() || self.batch_rows == 1, "only a single row is split");
         let is_selective = version >= ClusterVersion::V5;
         self.may_split = is_selective && view.view().is_some_and(|view| !view.is_unique());
-        let mut followers = Followers::of(schema, [(keyspace, base)].into_iter())?;
+        let mut followers = ViewsAndImages::of(schema, [(keyspace, base)].into_iter())?;
         followers.keep_view(view.id);
         let task = match &self.phase {
             Phase::Failed(why) => return Ok(Progress::Reached(Build::Failed(why.clone()))),

@@ -10,7 +10,7 @@ const WRITES_MAX: usize = 4096;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct WriteId(u64);
 
-/// One write, or those of a convoy.
+/// One write, or those of a claim group.
 #[derive(Debug)]
 pub(super) struct Writes {
     /// Those without an answer.
@@ -41,11 +41,11 @@ impl Claims {
         if owner == Some(Owner::PASSED) { None } else { self.track(keys, owner, None) }
     }
 
-    /// Like [`Self::enter`], for a write outside a convoy that has yet to take permits. The owner of a claim may need the
+    /// Like [`Self::enter`], for a write outside a claim group that has yet to take permits. The owner of a claim may need the
     /// same permits, so the write waits first, for a [`ClaimEffect::Wake`] of the returned owner. In either case it goes on
     /// as one of [`Owner::PASSED`].
     pub fn enter_early(&mut self, keys: &[Key], owner: Option<Owner>) -> Option<(WriteId, Owner)> {
-        protocol::invariant!(!self.is_in_convoy(owner), "the writes of a convoy start together");
+        protocol::invariant!(!self.is_in_claim_group(owner), "the writes of a claim group start together");
         let waiter = self.new_owner();
         Some((self.track(keys, owner, Some(waiter))?, waiter))
     }

@@ -1,4 +1,4 @@
-//! Queues a node's requests for claims, and forms their convoys.
+//! Queues a node's requests for claims, and forms their claim groups.
 //!
 //! Only the first request for a partition has a claim. The nodes therefore take turns, and a write that is held back
 //! waits for about one claim of each.
@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 /// Further requests go on without a claim.
 const REQUESTS_MAX: usize = 4096;
-/// The length of the first convoy on a partition. It doubles while all members guess right, and halves otherwise.
-const FIRST_CONVOY: usize = 8;
-/// How long the writes of a convoy wait for those of its other members.
+/// The length of the first claim group on a partition. It doubles while all members guess right, and halves otherwise.
+const FIRST_CLAIM_GROUP: usize = 8;
+/// How long the writes of a claim group wait for those of its other members.
 const GATHER_WAIT: Micros = Micros::from_millis(100);
 
 /// A request for a claim.
@@ -27,8 +27,8 @@ pub(in crate::program) struct Ask {
     /// After how long without progress the claim lapses.
     pub(crate) hold: Micros,
     /// Whether it is for a read of an interactive transaction.
-    pub(crate) is_trial: bool,
-    /// Present if it may run in a convoy.
+    pub(crate) is_dry_run: bool,
+    /// Present if it may run in a claim group.
     pub(crate) program: Option<Arc<Program>>,
 }
 
@@ -47,7 +47,7 @@ enum State {
     Queued,
     /// Its claim waits.
     Claiming,
-    /// It waits for the guess of its convoy's leader.
+    /// It waits for the guess of its claim group's leader.
     Enlisted,
     Admitted(Admission),
     Running,
@@ -61,7 +61,7 @@ pub(super) struct Request {
     state: State,
 }
 
-/// The requests of a convoy.
+/// The requests of a claim group.
 #[derive(Debug, Default)]
 pub(super) struct Members {
     /// In the order of their guesses.
@@ -84,7 +84,7 @@ impl Claims {
     }
 
     /// Whether the next write of `owner` starts together with others.
-    pub fn is_in_convoy(&self, owner: Option<Owner>) -> bool {
+    pub fn is_in_claim_group(&self, owner: Option<Owner>) -> bool {
         owner.is_some_and(|owner| self.leader_of(owner).is_some())
     }
 
@@ -106,11 +106,12 @@ impl Claims {
     /// Makes a request wait again, after a miss or for more partitions. An owner that has a claim keeps its position.
     pub(in crate::program) fn ask(&mut self, owner: Owner, ask: Ask) {
         self.remember(&ask.keys, if ask.losses > 0 { Contention::Hot } else { Contention::Recent });
-        self.quit_convoy(owner, true);
+        self.quit_claim_group(owner, true);
         if self.own.get(&owner).is_some_and(|own| matches!(own.phase, Phase::Lapsed)) {
             self.end(owner);
         }
-        let is_covered = ask.is_trial && self.live().any(|claim| claim.owner == owner && claim.keys.covers(&ask.keys));
+        let is_covered =
+            ask.is_dry_run && self.live().any(|claim| claim.owner == owner && claim.keys.covers(&ask.keys));
         let is_full = self.own.len() >= CLAIMS_MAX && !self.own.contains_key(&owner);
         let state = match self.position_of(owner) {
             None => State::Queued,
@@ -143,14 +144,14 @@ impl Claims {
         self.requests.retain(|request| request.owner != owner);
         // A leader may fail before it has a guess.
         self.requeue_enlisted(owner);
-        self.quit_convoy(owner, false);
+        self.quit_claim_group(owner, false);
         self.end_if_unused(owner);
         self.advance();
     }
 
     fn end_if_unused(&mut self, owner: Owner) {
         let Some(own) = self.own.get(&owner) else { return };
-        let has_members = own.convoy.as_ref().is_some_and(|convoy| !convoy.pending.is_empty());
+        let has_members = own.claim_group.as_ref().is_some_and(|claim_group| !claim_group.pending.is_empty());
         let is_used = match own.phase {
             Phase::Waiting { .. } => false,
             Phase::Granted => has_members || owner.is_transaction(),
@@ -189,15 +190,16 @@ impl Claims {
         }
     }
 
-    fn convoy_max(&self, keys: &KeySet) -> usize {
-        keys.iter().filter_map(|key| self.recent.get(&key)?.convoy_max).min().unwrap_or(FIRST_CONVOY)
+    fn claim_group_max(&self, keys: &KeySet) -> usize {
+        keys.iter().filter_map(|key| self.recent.get(&key)?.claim_group_max).min().unwrap_or(FIRST_CLAIM_GROUP)
     }
 
-    /// Admits the request whose claim was granted. A claim has at most one convoy, so that it ends.
-    pub(super) fn admit_with_convoy(&mut self, leader: Owner) {
+    /// Admits the request whose claim was granted. A claim has at most one claim group, so that it ends.
+    pub(super) fn admit_with_claim_group(&mut self, leader: Owner) {
         let program = self.request(leader).and_then(|request| request.ask.program.clone());
-        let most = self.convoy_max(&self.own[&leader].claim.keys);
-        let (Some(program), Some(Own { claim, convoy: convoy @ None, .. })) = (program, self.own.get_mut(&leader))
+        let most = self.claim_group_max(&self.own[&leader].claim.keys);
+        let (Some(program), Some(Own { claim, claim_group: claim_group @ None, .. })) =
+            (program, self.own.get_mut(&leader))
         else {
             return self.admit(leader, Admission::Alone);
         };
@@ -218,91 +220,96 @@ impl Claims {
         if all.len() == 1 {
             return self.admit(leader, Admission::Alone);
         }
-        *convoy = Some(Members { pending: all.clone(), all, ..Members::default() });
+        *claim_group = Some(Members { pending: all.clone(), all, ..Members::default() });
         self.admit(leader, Admission::Lead(programs));
     }
 
-    fn convoy(&mut self, leader: Owner) -> Option<&mut Members> {
-        self.own.get_mut(&leader)?.convoy.as_mut()
+    fn claim_group(&mut self, leader: Owner) -> Option<&mut Members> {
+        self.own.get_mut(&leader)?.claim_group.as_mut()
     }
 
     fn leader_of(&self, member: Owner) -> Option<Owner> {
-        let has_it = |own: &&Own| own.convoy.as_ref().is_some_and(|convoy| convoy.pending.contains(&member));
+        let has_it =
+            |own: &&Own| own.claim_group.as_ref().is_some_and(|claim_group| claim_group.pending.contains(&member));
         self.own.values().find(has_it).map(|own| own.claim.owner)
     }
 
     /// Gives the members after the leader their footprints. Those that get none are queued again.
     pub(in crate::program) fn share(&mut self, leader: Owner, footprints: Vec<Footprint>) {
         let until = self.now + GATHER_WAIT;
-        let Some(convoy) = self.convoy(leader) else { return };
-        convoy.gather_until = Some(until);
-        for (member, footprint) in convoy.all.clone().into_iter().skip(1).zip(footprints) {
+        let Some(claim_group) = self.claim_group(leader) else { return };
+        claim_group.gather_until = Some(until);
+        for (member, footprint) in claim_group.all.clone().into_iter().skip(1).zip(footprints) {
             self.admit(member, Admission::Follow(footprint));
         }
         self.requeue_enlisted(leader);
     }
 
     fn requeue_enlisted(&mut self, leader: Owner) {
-        let Some(convoy) = self.own.get_mut(&leader).and_then(|own| own.convoy.as_mut()) else { return };
+        let Some(claim_group) = self.own.get_mut(&leader).and_then(|own| own.claim_group.as_mut()) else { return };
         for request in &mut self.requests {
-            if matches!(request.state, State::Enlisted) && convoy.pending.contains(&request.owner) {
+            if matches!(request.state, State::Enlisted) && claim_group.pending.contains(&request.owner) {
                 request.state = State::Queued;
-                convoy.pending.retain(|member| *member != request.owner);
-                convoy.misses += 1;
+                claim_group.pending.retain(|member| *member != request.owner);
+                claim_group.misses += 1;
             }
         }
     }
 
-    /// Keeps the write of `member` for its convoy. Returns false if no convoy waits for it.
+    /// Keeps the write of `member` for its claim group. Returns false if no claim group waits for it.
     pub(super) fn gather(&mut self, member: Owner, id: WriteId, keys: &KeySet) -> bool {
         let Some(leader) = self.leader_of(member) else { return false };
-        let convoy = self.convoy(leader).expect("a leader has a convoy");
-        if convoy.gather_until.is_none() {
+        let claim_group = self.claim_group(leader).expect("a leader has a claim group");
+        if claim_group.gather_until.is_none() {
             // It is late, but must not wait for the claim that waits for it.
             self.hold(vec![id], Some(leader), keys.clone(), None);
             return true;
         }
-        let earlier = convoy.gathered.insert(member, (id, keys.clone()));
+        let earlier = claim_group.gathered.insert(member, (id, keys.clone()));
         invariant!(earlier.is_none(), "a program has one transaction in flight at a time");
-        self.dispatch_convoy(leader);
+        self.dispatch_claim_group(leader);
         true
     }
 
     /// Passes on the gathered writes, if they are complete or have waited long enough.
-    pub(super) fn dispatch_convoy(&mut self, leader: Owner) {
+    pub(super) fn dispatch_claim_group(&mut self, leader: Owner) {
         let now = self.now;
-        let Some(convoy) = self.convoy(leader) else { return };
-        let is_complete = convoy.pending.iter().all(|member| convoy.gathered.contains_key(member));
-        if convoy.gather_until.take_if(|until| is_complete || *until <= now).is_none() || convoy.gathered.is_empty() {
+        let Some(claim_group) = self.claim_group(leader) else { return };
+        let is_complete = claim_group.pending.iter().all(|member| claim_group.gathered.contains_key(member));
+        if claim_group.gather_until.take_if(|until| is_complete || *until <= now).is_none()
+            || claim_group.gathered.is_empty()
+        {
             return;
         }
-        let keys = Vec::from_iter(convoy.gathered.values().flat_map(|(_, keys)| keys.iter()));
-        let ids = convoy.all.iter().filter_map(|member| convoy.gathered.remove(member)).map(|(id, _)| id).collect();
+        let keys = Vec::from_iter(claim_group.gathered.values().flat_map(|(_, keys)| keys.iter()));
+        let ids =
+            claim_group.all.iter().filter_map(|member| claim_group.gathered.remove(member)).map(|(id, _)| id).collect();
         self.hold(ids, Some(leader), keys.into(), None);
     }
 
-    fn quit_convoy(&mut self, member: Owner, has_missed: bool) {
+    fn quit_claim_group(&mut self, member: Owner, has_missed: bool) {
         let Some(leader) = self.leader_of(member) else { return };
-        let convoy = self.convoy(leader).expect("a leader has a convoy");
-        convoy.pending.retain(|other| *other != member);
-        convoy.misses += usize::from(has_missed);
-        self.dispatch_convoy(leader);
+        let claim_group = self.claim_group(leader).expect("a leader has a claim group");
+        claim_group.pending.retain(|other| *other != member);
+        claim_group.misses += usize::from(has_missed);
+        self.dispatch_claim_group(leader);
         self.end_if_unused(leader);
     }
 
-    /// Releases the members of a claim that ends, and chooses the length of the next convoy.
-    pub(super) fn dissolve_convoy(&mut self, leader: Owner) {
+    /// Releases the members of a claim that ends, and chooses the length of the next claim group.
+    pub(super) fn dissolve_claim_group(&mut self, leader: Owner) {
         self.requeue_enlisted(leader);
-        let Some(convoy) = self.convoy(leader) else { return };
-        convoy.pending.clear();
-        let length = convoy.all.len();
-        let misses = convoy.misses;
-        self.dispatch_convoy(leader);
+        let Some(claim_group) = self.claim_group(leader) else { return };
+        claim_group.pending.clear();
+        let length = claim_group.all.len();
+        let misses = claim_group.misses;
+        self.dispatch_claim_group(leader);
         let keys = &self.own[&leader].claim.keys;
-        let next = if misses == 0 { self.convoy_max(keys).max(2 * length) } else { (length / 2).max(length - misses) };
+        let next =
+            if misses == 0 { self.claim_group_max(keys).max(2 * length) } else { (length / 2).max(length - misses) };
         for key in keys.iter() {
             if let Some(recent) = self.recent.get_mut(&key) {
-                recent.convoy_max = Some(next.clamp(2, MEMBERS_MAX));
+                recent.claim_group_max = Some(next.clamp(2, MEMBERS_MAX));
             }
         }
     }

@@ -57,7 +57,7 @@ impl Nodes {
 
     fn join(&mut self, node: usize, owner: Owner, names: &str, losses: u32) {
         let keys = KeySet::of(&keys(names));
-        let ask = Ask { keys, losses, hold: self.hold, is_trial: owner.is_transaction(), program: None };
+        let ask = Ask { keys, losses, hold: self.hold, is_dry_run: owner.is_transaction(), program: None };
         assert!(self.all[node].join(owner, ask));
         self.deliver();
     }

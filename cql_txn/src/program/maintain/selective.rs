@@ -69,7 +69,7 @@ impl<'m> Maintenance<'m> {
                 without_values.push(name.clone());
             }
             // Such a guess is repeated once it has the row.
-            if base.views.is_empty() || !is_fetched && self.image.scouts_all && self.needs_only_keys {
+            if base.views.is_empty() || !is_fetched && self.image.prefetches_all_rows && self.needs_only_keys {
                 continue;
             }
             let mut selection = base.deciding_for_views();

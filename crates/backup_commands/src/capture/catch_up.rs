@@ -81,9 +81,9 @@ impl CatchUp<'_> {
             Reply::Changes(changes @ Changes { next: Some(next), .. }) if Some(next) > from => {
                 return Ok(Some((next, changes)));
             }
-            Reply::Hindered(Hindrance { why, lost_until: Some(until), .. }) => self.give_up(group, until, &why),
+            Reply::Hindered(Hindrance { why, lost_until: Some(until), .. }) => self.record_loss(group, until, &why),
             Reply::Hindered(Hindrance { why, .. }) => return Err(Error::Unavailable(why)),
-            Reply::Gap(why) => self.give_up(group, owed.until, &why),
+            Reply::Gap(why) => self.record_loss(group, owed.until, &why),
             _ => {
                 let why = self.capture.state.borrow().hindered.get(&group).cloned();
                 return Err(Error::Unavailable(why.unwrap_or_else(|| "their changes do not advance".to_owned())));
@@ -92,7 +92,7 @@ impl CatchUp<'_> {
         Ok(None)
     }
 
-    fn give_up(&self, group: u8, until: Hlc, why: &str) {
+    fn record_loss(&self, group: u8, until: Hlc, why: &str) {
         let lost = format!("the changes up to {} that the capture has left out are lost", text::until(until));
         self.capture.env.log(&format!("warning: {}; {lost}", plain(why)));
         let mut state = self.capture.state.borrow_mut();

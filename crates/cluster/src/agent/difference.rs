@@ -94,7 +94,7 @@ impl Difference {
             own.next.as_ref().is_none_or(|end| next.is_some_and(|next| next <= end)),
             "a source's page ends within the hashes that it was sent"
         );
-        // A hash is used up here. If it were sent again, it could vouch for writes that have been dropped.
+        // A hash is used up here. If it were sent again, it could stand for writes that have been dropped.
         let passed = own.hashes.partition_point(|(at, _)| next.is_none_or(|next| at < next));
         let unmatched = own.hashes.drain(..passed).enumerate().filter(|(nth, _)| !reply.has_found(*nth));
         // A change for the feed stays true, also if the source has removed it for its age.

@@ -5,8 +5,8 @@
 
 use crate::envelope::Prefix;
 use crate::error::Error;
+use crate::limits::shares::Usage;
 use crate::outbox::Outbox;
-use crate::shares::Usage;
 use crate::statement::Statement;
 use slab::Slab;
 use std::cell::{Cell, RefCell};

@@ -53,7 +53,7 @@ impl Session {
         schema: &Schema,
         values: &[Value<'_>],
         parameters: &Parameters<'_>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         let explained = &explain.statement;
         self.authorize(explained)?;
@@ -67,7 +67,7 @@ impl Session {
         if prepared.is_costly(bytes) {
             return Err(too_large());
         }
-        let quorum = self.quorum_options(prepared, parameters, manner.asked)?;
+        let quorum = self.quorum_options(prepared, parameters, reply_options.asked)?;
         let moment = self.server.moment();
         let version = self.server.backend().cluster_version();
         let mut properties = match prepared.explain(values, &moment, schema, version, INLINE_PLAN_BYTES) {
@@ -80,11 +80,12 @@ impl Session {
             properties.push(("analysis", "not run, because the statement writes".to_owned()));
         }
         if !explain.analyzes || writes {
-            self.local_reply(statement, manner).send_rows(&rows_of(properties));
+            self.local_reply(statement, reply_options).send_rows(&rows_of(properties));
             return Ok(());
         }
         let snapshot = self.snapshot_of(explained, prepared, schema, parameters)?;
-        let mut reply = self.outside_accord(self.reply(statement, manner, TxnKind::Read, bytes)?, prepared, quorum);
+        let mut reply =
+            self.outside_accord(self.reply(statement, reply_options, TxnKind::Read, bytes)?, prepared, quorum);
         reply.running.enter(Phase::Reading);
         reply.snapshot = snapshot;
         reply.accesses = Some(BTreeSet::new());
@@ -182,7 +183,8 @@ impl Analysis {
             }
         };
         if let Some(projection) = reply.projection.take() {
-            result = crate::heavy::compute(server, || reply.is_abandoned(), move || projection.apply(result)).await?;
+            result = crate::limits::heavy::compute(server, || reply.is_abandoned(), move || projection.apply(result))
+                .await?;
         }
         match result.outcome {
             Outcome::Rows(rows) => Ok((rows.len(), reply.next_page.take())),

@@ -2,7 +2,7 @@
 
 use super::Session;
 use crate::error::Error;
-use crate::load::Weight;
+use crate::limits::load::Weight;
 use crate::local_reply::LocalReply;
 use crate::requests::Phase;
 use crate::system::feed::FeedRead;

@@ -3,13 +3,14 @@
 use super::Session;
 use super::old_helpers::{COMMITTED_STATE, refuse_marker, starts_with_comment};
 use crate::error::Error;
+use crate::guessing;
+use crate::limits::heavy;
 use crate::payload::TRANSACTION_KEY;
 use crate::reply::{Reply, ReplyOptions};
 use crate::request::Parameters;
 use crate::security::Concealment;
 use crate::server::Server;
 use crate::statement::{Dialect, Plan, Statement, Target};
-use crate::{guessing, heavy};
 use access::User;
 use cql_txn::ast::Control;
 use cql_txn::interactive::{Context, Transaction, Trial, needs_of_dry_run, needs_of_turn};
@@ -110,7 +111,7 @@ impl Session {
         state: &[u8],
         values: &[Value<'_>],
         parameters: &Parameters<'_>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         if self.server.backend().verifies() {
             return Err(only_rows());
@@ -124,7 +125,7 @@ impl Session {
             return Err(super::no_page());
         }
         if snapshot::Token::starts(state) {
-            return self.end_read_only(statement, state, parameters.quorum.timestamp, manner);
+            return self.end_read_only(statement, state, parameters.quorum.timestamp, reply_options);
         }
         if statement.uses_snapshot {
             let why = "a transaction that may write cannot read a snapshot; use START TRANSACTION READ ONLY";
@@ -132,14 +133,16 @@ impl Session {
         }
         match statement.plan() {
             Plan::Control(Control::Start | Control::StartReadOnly) => {
-                return self.start_transaction(statement, state, parameters.quorum.timestamp, manner);
+                return self.start_transaction(statement, state, parameters.quorum.timestamp, reply_options);
             }
-            Plan::Control(Control::Commit) if state == COMMITTED_STATE => return self.confirm(statement, manner),
-            Plan::Control(Control::Rollback) if !manner.asked.checks_reads && state != COMMITTED_STATE => {
+            Plan::Control(Control::Commit) if state == COMMITTED_STATE => {
+                return self.confirm(statement, reply_options);
+            }
+            Plan::Control(Control::Rollback) if !reply_options.asked.checks_reads && state != COMMITTED_STATE => {
                 if let Ok(transaction) = Transaction::decode(state) {
                     end_claims(&self.server, transaction.id());
                 }
-                return self.confirm(statement, manner);
+                return self.confirm(statement, reply_options);
             }
             _ => refuse_marker(state)?,
         }
@@ -150,7 +153,7 @@ impl Session {
         let purpose = match statement.plan() {
             Plan::Control(Control::Rollback) => Purpose::Check,
             Plan::Control(_) => Purpose::Commit(self.once(
-                manner.asked.request_id.unwrap_or(transaction.id()),
+                reply_options.asked.request_id.unwrap_or(transaction.id()),
                 statement,
                 &[Value::Bytes(state)],
             )),
@@ -165,22 +168,24 @@ impl Session {
         let bytes = state.len() + statement.text().len() + super::size_of_values(values);
         let kind = if matches!(purpose, Purpose::Commit(_)) { TxnKind::Write } else { TxnKind::Read };
         // The request holds the state, its plans and the body made of them.
-        let mut reply = self.reply(statement, manner, kind, 4 * bytes)?;
-        reply.marks_errors = self.may_mix_responses(manner.asked);
+        let mut reply = self.reply(statement, reply_options, kind, 4 * bytes)?;
+        reply.marks_errors = self.may_mix_responses(reply_options.asked);
         if parameters.sets_now {
             reply.warn(super::NOW_IS_IGNORED.to_owned());
         }
         match purpose {
             Purpose::Commit(_) if starts_with_comment(statement.text()) => reply.carry_state(COMMITTED_STATE.to_vec()),
-            Purpose::Statement if manner.asked.request_id.is_some() => reply.warn(ID_BELONGS_TO_COMMIT.to_owned()),
+            Purpose::Statement if reply_options.asked.request_id.is_some() => {
+                reply.warn(ID_BELONGS_TO_COMMIT.to_owned())
+            }
             _ => {}
         }
         let backend = self.server.backend();
-        let may_read_near = manner.asked.is_first_attempt
+        let may_read_near = reply_options.asked.is_first_attempt
             && matches!(purpose, Purpose::Statement)
             && backend.has_distant_peers()
             && backend.cluster_version() >= ClusterVersion::V6;
-        let losses = manner.asked.losses.into();
+        let losses = reply_options.asked.losses.into();
         let request = Request {
             server: Rc::clone(&self.server),
             user: self.user.clone(),
@@ -209,19 +214,19 @@ impl Session {
         statement: &Arc<Statement>,
         state: &[u8],
         sent: Option<i64>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         if Transaction::decode(state).is_ok() {
             return Err(already_open());
         }
         if matches!(statement.plan(), Plan::Control(Control::StartReadOnly)) {
-            return self.start_read_only(statement, sent, manner);
+            return self.start_read_only(statement, sent, reply_options);
         }
         let state = Transaction::start(self.server.moment().random).encode()?;
-        let mut reply = self.reply(statement, manner, TxnKind::Read, 0)?;
+        let mut reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;
         reply.carry_state(state);
-        self.warn_of_speculation(&mut reply, manner.asked);
-        if manner.asked.request_id.is_some() {
+        self.warn_of_speculation(&mut reply, reply_options.asked);
+        if reply_options.asked.request_id.is_some() {
             reply.warn(ID_BELONGS_TO_COMMIT.to_owned());
         }
         reply.deliver_outcome(Outcome::Void);
@@ -229,8 +234,8 @@ impl Session {
     }
 
     /// Answers a request that leaves nothing to do.
-    fn confirm(&self, statement: &Arc<Statement>, manner: ReplyOptions) -> Result<(), Error> {
-        self.reply(statement, manner, TxnKind::Read, 0)?.deliver_outcome(Outcome::Void);
+    fn confirm(&self, statement: &Arc<Statement>, reply_options: ReplyOptions) -> Result<(), Error> {
+        self.reply(statement, reply_options, TxnKind::Read, 0)?.deliver_outcome(Outcome::Void);
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ struct Execution<'a, 'request> {
     schema: &'a Schema,
     values: &'a [Value<'a>],
     parameters: &'a Parameters<'request>,
-    manner: ReplyOptions,
+    reply_options: ReplyOptions,
     /// Present if the statement does not go through Accord.
     quorum: Option<QuorumOptions>,
     /// What the cluster lacks for the replication that the statement sets.
@@ -59,7 +59,7 @@ impl Session {
         schema: &Schema,
         values: &[Value<'_>],
         parameters: &Parameters<'_>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         let snapshot = self.snapshot_of(statement, prepared, schema, parameters)?;
         let binding = self.ready_binding();
@@ -81,8 +81,8 @@ impl Session {
             schema,
             values,
             parameters,
-            manner,
-            quorum: self.quorum_options(prepared, parameters, manner.asked)?,
+            reply_options,
+            quorum: self.quorum_options(prepared, parameters, reply_options.asked)?,
             replication_warning: fitted.as_ref().and_then(|fitted| fitted.warning.as_deref()),
             snapshot,
             moment: prepared.needs_moment().then(|| self.server.moment()),
@@ -152,7 +152,7 @@ impl Session {
 
     /// Fails if the node refuses every transaction, which saves binding this one.
     fn refuse_early(&self, execution: &Execution<'_, '_>) -> Result<(), Error> {
-        let wants_trace = execution.manner.asked.trace || execution.manner.asked.session;
+        let wants_trace = execution.reply_options.asked.trace || execution.reply_options.asked.session;
         // Skip the early refusal for a traced request, which needs the coordinator's details, and on a stopping
         // node, which gives another reason.
         let takes_long_way = wants_trace || self.server.is_stopping() || execution.quorum.is_some();
@@ -174,9 +174,9 @@ impl Session {
 
     #[inline]
     fn submit_bound(&self, execution: &Execution<'_, '_>, mut bound: Bound) -> Result<(), Error> {
-        let &Execution { statement, prepared, schema, values, manner, version, .. } = execution;
+        let &Execution { statement, prepared, schema, values, reply_options, version, .. } = execution;
         let concealment = self.concealment(execution, &bound);
-        if let Some(request_id) = manner.asked.request_id {
+        if let Some(request_id) = reply_options.asked.request_id {
             bound = bound.once(&self.once(request_id, statement, values))?;
         }
         self.server.check_size(&bound)?;
@@ -237,7 +237,7 @@ impl Session {
 
     /// Admits a request that holds `bytes`, and creates its response with the warnings that its text and values earn.
     fn admit_execution(&self, execution: &Execution<'_, '_>, kind: TxnKind, bytes: usize) -> Result<Reply, Error> {
-        let mut reply = self.reply(execution.statement, execution.manner, kind, bytes)?;
+        let mut reply = self.reply(execution.statement, execution.reply_options, kind, bytes)?;
         if kind != TxnKind::Write {
             reply.running.enter(Phase::Reading);
         }

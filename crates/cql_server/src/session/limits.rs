@@ -3,10 +3,10 @@
 use super::retry::Deferral;
 use super::{Session, Step};
 use crate::error::Error;
+use crate::limits::shares::Usage;
 use crate::outbox::Retry;
 use crate::requests::supervisor::cancelled;
 use crate::requests::{Phase, Running};
-use crate::shares::Usage;
 use crate::statement::{Plan, Statement};
 use std::rc::Rc;
 use std::sync::Arc;

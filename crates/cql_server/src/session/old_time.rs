@@ -12,12 +12,16 @@ use protocol::TxnKind;
 const CAUSE: &str = "this node has started without a majority of the nodes, and does not know the time yet";
 
 /// Refuses a write that would expire early, by the length of the downtime. Returns the warning for other statements.
-pub(super) fn check(statement: &Statement, manner: ReplyOptions, kind: TxnKind) -> Result<Option<String>, Error> {
+pub(super) fn check(
+    statement: &Statement,
+    reply_options: ReplyOptions,
+    kind: TxnKind,
+) -> Result<Option<String>, Error> {
     let is_write = kind == TxnKind::Write;
     let would_expire = match statement.plan() {
         // The other kinds of table use the system clock meanwhile.
         Plan::Language(prepared) if prepared.storage() == Storage::Accord => {
-            prepared.may_set_ttl() || (is_write && manner.asked.request_id.is_some())
+            prepared.may_set_ttl() || (is_write && reply_options.asked.request_id.is_some())
         }
         // A COMMIT has a request id.
         Plan::Control(_) => is_write,

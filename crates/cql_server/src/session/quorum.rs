@@ -4,7 +4,7 @@ use super::{Regime, Session, Stage};
 use crate::backend::{Form, QuorumOptions};
 use crate::envelope::{Prefix, opcode};
 use crate::error::{CONSISTENCY_LOCAL_SERIAL, CONSISTENCY_SERIAL, Error};
-use crate::load::Weight;
+use crate::limits::load::Weight;
 use crate::payload::RequestOptions;
 use crate::reply::Reply;
 use crate::request::Parameters;

@@ -4,10 +4,10 @@
 
 use super::aside::{Ready, Work};
 use super::{Session, Step};
-use crate::admission::Permit;
 use crate::envelope::Header;
 use crate::error::Error;
-use crate::load::Weight;
+use crate::limits::admission::Permit;
+use crate::limits::load::Weight;
 use crate::outbox::Retry;
 use crate::request::Request;
 use crate::server::{Server, size_of_values};

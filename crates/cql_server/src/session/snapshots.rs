@@ -220,7 +220,7 @@ impl Session {
         &self,
         statement: &Arc<Statement>,
         sent: Option<i64>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         self.check_snapshot_version()?;
         if !self.is_schema_current {
@@ -230,7 +230,7 @@ impl Session {
             |keyspace: &Keyspace, table: &Table| Draft::is_readable(self.snapshot_rights(), keyspace, table);
         let opening = self.opening(statement, &[], sent, &self.server.backend().schema(), is_readable);
         let snapshot = Rc::new(SnapshotUse::new(Rc::clone(&self.server), opening, true));
-        let mut reply = self.reply(statement, manner, TxnKind::Read, 0)?;
+        let mut reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;
         reply.snapshot = Some(Rc::clone(&snapshot));
         drop(spawn_local(async move { conclude(reply, snapshot.point().await.map(drop)) }));
         Ok(())
@@ -242,7 +242,7 @@ impl Session {
         statement: &Arc<Statement>,
         state: &[u8],
         sent: Option<i64>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         match statement.plan() {
             Plan::Control(Control::Commit | Control::Rollback) => {}
@@ -252,7 +252,7 @@ impl Session {
         self.check_snapshot_version()?;
         let token = token_of(state)?;
         let request = Request::Release(token.point.id);
-        let reply = self.reply(statement, manner, TxnKind::Read, 0)?;
+        let reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;
         // The transaction may have had no statement.
         snapshots::resume(&self.server, &token, sent);
         let server = Rc::clone(&self.server);
@@ -268,12 +268,12 @@ impl Session {
         &self,
         number: u64,
         statement: &Arc<Statement>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
         self.check_snapshot_version()?;
         let is_superuser = self.user.as_ref().is_none_or(|user| user.rights().is_superuser());
         let request = Request::Cancel(number, self.role_name().filter(|_| !is_superuser));
-        let reply = self.reply(statement, manner, TxnKind::Read, 0)?;
+        let reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;
         let server = Rc::clone(&self.server);
         drop(spawn_local(async move {
             let owner = if is_superuser { "" } else { " of this role" };

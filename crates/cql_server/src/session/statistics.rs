@@ -22,9 +22,9 @@ impl Session {
         statement: &Arc<Statement>,
         schema: &Schema,
         parameters: &Parameters<'_>,
-        manner: ReplyOptions,
+        reply_options: ReplyOptions,
     ) -> Result<(), Error> {
-        let result = self.run(statement, schema, parameters, manner);
+        let result = self.run(statement, schema, parameters, reply_options);
         match &result {
             Ok(()) => {}
             Err(_) if self.is_deferred() => {}

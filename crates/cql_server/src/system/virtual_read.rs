@@ -2,9 +2,9 @@
 
 use super::select::{Filter, SystemSelect};
 use super::tables::SystemColumn;
-use crate::admission::Permit;
 use crate::backend::{Field, VirtualRow};
 use crate::error::Error;
+use crate::limits::admission::Permit;
 use crate::local_reply::LocalReply;
 use crate::statement::Plan;
 use crate::wire_type::{Cell, WireType, bigint, boolean, int, text};

@@ -4,7 +4,7 @@ use super::copier::Target;
 use protocol::{Micros, TableId, Token};
 
 /// How long a copier waits for each node with a lower id, and the least that it leaves to the owner of a range.
-const PATIENCE: Micros = Micros::from_secs(10);
+const STALL_TIMEOUT: Micros = Micros::from_secs(10);
 
 /// The last token that is converted in a table.
 type Converted = (TableId, Option<Token>);
@@ -44,7 +44,7 @@ impl Turn {
     /// Whether the copier with this `rank` among `count` may begin a step. Only one at a time may, so that the pauses after
     /// its failures leave the range to the clients.
     pub(super) fn is_of(&self, rank: usize, count: usize, now: Micros) -> bool {
-        let turn = (now - self.progressed_at).0 / PATIENCE.0;
+        let turn = (now - self.progressed_at).0 / STALL_TIMEOUT.0;
         turn % count as u64 == rank as u64 || (self.has_taken_over && turn == 0)
     }
 
@@ -52,6 +52,6 @@ impl Turn {
     /// the last progress, so that even a huge partition is copied in the end.
     pub(super) fn is_owner_late(&self, now: Micros) -> bool {
         let (_, stepped_at) = self.steps;
-        now >= stepped_at + PATIENCE.max(stepped_at - self.progressed_at)
+        now >= stepped_at + STALL_TIMEOUT.max(stepped_at - self.progressed_at)
     }
 }

@@ -174,7 +174,7 @@ impl World<'_> {
                 }
                 ClaimEffect::Wake(owner) => self.wake_session(node, owner),
                 ClaimEffect::Start(ids) => {
-                    self.counters.add("programs: convoy", (ids.len() > 1).into());
+                    self.counters.add("programs: claim group", (ids.len() > 1).into());
                     for id in ids {
                         let process = self.claim_process(node);
                         let (session, bound, attempt) = process.held.remove(&id).expect("a write starts once");

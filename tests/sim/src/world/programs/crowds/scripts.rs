@@ -116,28 +116,31 @@ fn assert_few_wrong_guesses(nodes: u32, has_views: bool, texts: Texts) {
     let mut crowd = Crowd::new(nodes, has_views, &[(64, texts)]);
     crowd.run(4);
     let successes: u64 = crowd.clients.iter().map(|client| client.successes).sum();
-    let [misses, convoys] = ["miss", "convoy"].map(|event| crowd.count(event));
+    let [misses, claim_groups] = ["miss", "claim group"].map(|event| crowd.count(event));
     crowd.judge();
-    assert!(misses <= 2 * successes && convoys > 0, "{misses} misses for {successes}, in {convoys} convoys");
+    assert!(
+        misses <= 2 * successes && claim_groups > 0,
+        "{misses} misses for {successes}, in {claim_groups} claim_groups"
+    );
 }
 
 #[test]
-fn changes_of_one_key_run_in_convoys() {
+fn changes_of_one_key_run_in_claim_groups() {
     assert_few_wrong_guesses(3, true, changes_keys);
 }
 
 #[test]
-fn changes_of_one_key_run_in_convoys_across_shards() {
+fn changes_of_one_key_run_in_claim_groups_across_shards() {
     assert_few_wrong_guesses(5, true, changes_keys);
 }
 
 #[test]
-fn rows_are_numbered_in_convoys() {
+fn rows_are_numbered_in_claim_groups() {
     assert_few_wrong_guesses(3, true, numbers_row);
 }
 
 #[test]
-fn partitions_are_numbered_in_convoys() {
+fn partitions_are_numbered_in_claim_groups() {
     assert_few_wrong_guesses(3, false, numbers_partition);
 }
 

@@ -3,7 +3,7 @@
 //! A node at its limit refuses a request before it parses it. Refusing must be cheap. A traced request takes the longer
 //! path, so that its error has more detail.
 
-use crate::load::Weight;
+use crate::limits::load::Weight;
 use crate::outbox::Outbox;
 use protocol::invariant;
 use std::cell::Cell;

@@ -2,10 +2,10 @@
 //!
 //! A request counts against `input_max` until it starts, and then against `in_flight_memory_max`.
 
-use crate::admission::COUNTED_BYTES_MIN;
 use crate::config::PortConfig;
 use crate::group::PortGroup;
-use crate::heavy::until;
+use crate::limits::admission::COUNTED_BYTES_MIN;
+use crate::limits::heavy::until;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

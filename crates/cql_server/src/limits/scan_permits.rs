@@ -1,9 +1,9 @@
 //! Limits the reads that scans have in flight: for the node, and for each role while several share it.
 
 use crate::error::Error;
+use crate::limits::shares::SCAN_UNITS;
 use crate::reply::Reply;
 use crate::server::Server;
-use crate::shares::SCAN_UNITS;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -2,7 +2,7 @@
 //!
 //! A transaction stops if any of its replica sets lacks a quorum. A set of three lacks one if two of its nodes fail, so
 //! its three pairs describe it. Different sets can add up to the same pairs: while a fourth node joins, the fifteen
-//! combinations of shards have only five fates.
+//! combinations of shards have only five failure domains.
 
 use protocol::Replicas;
 use rustc_hash::FxBuildHasher;
@@ -11,11 +11,11 @@ use std::hash::BuildHasher;
 
 /// The distinct replica sets of a transaction, each with its replication group.
 #[derive(Default)]
-pub(super) struct Fate<'a> {
+pub(super) struct FailureDomain<'a> {
     sets: SmallVec<[(u64, &'a Replicas); 4]>,
 }
 
-impl<'a> Fate<'a> {
+impl<'a> FailureDomain<'a> {
     pub(super) fn add(&mut self, group: u64, set: &'a Replicas) {
         if !self.sets.contains(&(group, set)) {
             self.sets.push((group, set));
@@ -60,15 +60,15 @@ mod tests {
     }
 
     fn hash_of(sets: &[&Replicas]) -> u64 {
-        let mut fate = Fate::default();
+        let mut domain = FailureDomain::default();
         for set in sets {
-            fate.add(0, set);
+            domain.add(0, set);
         }
-        fate.hash()
+        domain.hash()
     }
 
     #[test]
-    fn equal_fates_have_equal_voters_and_stop_for_the_same_failures() {
+    fn equal_domains_have_equal_voters_and_stop_for_the_same_failures() {
         let whole = (1..32).map(|bits| Replicas::of(nodes(bits)));
         let fenced = [0b111, 0b1011, 0b1111].map(|bits| Replicas { fenced: nodes(1), ..Replicas::of(nodes(bits)) });
         let all = Vec::from_iter(whole.chain(fenced));
@@ -77,16 +77,16 @@ mod tests {
             let sets = [0, 1, 2].map(|place| &all[number / all.len().pow(place) % all.len()]);
             let stops = |down| sets.iter().any(|set| set.voters().without(&nodes(down)).len() * 2 <= set.nodes.len());
             let voters = sets.iter().fold(NodeSet::new(), |voters, set| voters.union(&set.voters()));
-            let fate = (voters, Vec::from_iter((0..32).map(stops)));
-            assert_eq!(*seen.entry(hash_of(&sets)).or_insert_with(|| fate.clone()), fate, "{sets:?}");
+            let domain = (voters, Vec::from_iter((0..32).map(stops)));
+            assert_eq!(*seen.entry(hash_of(&sets)).or_insert_with(|| domain.clone()), domain, "{sets:?}");
         }
     }
 
     #[test]
-    fn a_fourth_node_that_joins_makes_five_fates() {
+    fn a_fourth_node_that_joins_makes_five_domains() {
         let all = [0b0111, 0b1011, 0b1101, 0b1110].map(|bits| Replicas::of(nodes(bits)));
-        let fates =
+        let domains =
             (0..64).map(|number| hash_of(&[&all[0], &all[number % 4], &all[number / 4 % 4], &all[number / 16]]));
-        assert_eq!(BTreeSet::from_iter(fates).len(), 5);
+        assert_eq!(BTreeSet::from_iter(domains).len(), 5);
     }
 }

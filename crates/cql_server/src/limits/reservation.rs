@@ -6,7 +6,7 @@
 use crate::backend::{Answer, Form, NewTxn, QuorumOptions, Reason};
 use crate::claims::Passed;
 use crate::guessing::micros;
-use crate::heavy::{self, until};
+use crate::limits::heavy::{self, until};
 use crate::outbox::Outbox;
 use crate::requests::Ticket;
 use crate::server::Server;
