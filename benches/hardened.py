@@ -144,11 +144,12 @@ def ratios(results: list[Result]) -> dict[tuple[str, int, str], float]:
 
 
 def table(results: list[Result]) -> str:
+    """The quorum table and the first other variant. The plot has all."""
     cells = ratios(results)
     cases = list(dict.fromkeys((of.columns, of.workload) for of in results))
     heads = [f"{workload.upper()} {columns}" for columns, workload in cases]
     rows = []
-    for variant in dict.fromkeys(of.variant for of in results):
+    for variant in list(dict.fromkeys(of.variant for of in results))[:2]:
         own = [of for of in results if of.variant == variant]
         if variant == PLAIN:
             rates = [[of.per_second for of in own if (of.columns, of.workload) == case] for case in cases]

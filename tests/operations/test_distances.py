@@ -7,7 +7,7 @@ from typing import Any
 
 from cassandra import ConsistencyLevel, InvalidRequest, Unavailable, WriteTimeout
 from cassandra.cluster import NoHostAvailable, Session
-from cassandra.protocol import ConfigurationException, SyntaxException
+from cassandra.protocol import ConfigurationException, OverloadedErrorMessage, SyntaxException
 from cassandra.query import SimpleStatement
 
 from examples.python.interactive import Transaction, is_conflict
@@ -80,7 +80,7 @@ class DistanceTest(OperationsTest):
     def writes(self, session: Session, text: str) -> bool:
         try:
             session.execute(text)
-        except (NoHostAvailable, Unavailable, WriteTimeout):
+        except (NoHostAvailable, OverloadedErrorMessage, Unavailable, WriteTimeout):
             return False
         return True
 
