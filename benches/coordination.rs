@@ -163,7 +163,7 @@ impl Cluster {
                     self.turn(at, store, StoreInput::InformDurable(inform.clone()));
                 }
             }
-            Message::InformTraced(_) => {}
+            Message::InformTraced(_) | Message::Delegate(_) | Message::InformDelegated(_) => {}
             Message::Request(request) => {
                 let mut inputs = std::mem::take(&mut self.spread);
                 let topology = Arc::clone(&self.topology);

@@ -3,6 +3,7 @@
 use super::replay::{is_done, is_reloadable};
 use super::{CommandStore, ReplyTo, StoreInput, Tracked, Turn};
 use crate::cfk::EntryStatus;
+use protocol::message::Verb;
 use protocol::{Command, CommandDiff, Durability, Effect, Hlc, Hooks, Key, Scope, Size, Status, TxnId, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -101,6 +102,11 @@ impl<H: Hooks> CommandStore<H> {
             | StoreInput::Suspicions(_)
             | StoreInput::PeerChanged(_) => return,
         };
+        self.hold_until_loaded(turn, id, input);
+    }
+
+    /// Holds `input` until the command of `id` has been loaded.
+    pub(super) fn hold_until_loaded(&mut self, turn: &mut Turn<'_>, id: TxnId, input: StoreInput) {
         invariant!(!self.commands.contains_key(&id), "{id} is loaded only while it is not in memory");
         let held = self.loading.held.entry(id).or_insert_with(|| {
             turn.out.push(Effect::Load { txn_id: id });
@@ -125,6 +131,8 @@ impl<H: Hooks> CommandStore<H> {
             let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
             if let Some(why) = self.refusal(&request) {
                 self.refuse(turn, reply_to, why);
+            } else if matches!(request.verb, Verb::Withdraw(_)) {
+                self.refuse(turn, reply_to, "a transaction of that time is garbage-collected");
             } else if self.is_truncated(request.txn_id, &request.scope) {
                 self.answer_truncated(turn, reply_to, &request);
             } else {
@@ -144,6 +152,8 @@ impl<H: Hooks> CommandStore<H> {
     ) {
         for input in held {
             match input {
+                // The request is about another id, and would load this one again. Its sender repeats it.
+                StoreInput::Request { request, .. } if request.txn_id != id => {}
                 StoreInput::Request { from, ticket, request } if self.must_load(id, &request.scope) => {
                     self.commands.insert(id, Tracked { command: command.clone(), ..Tracked::default() });
                     self.serve(turn, from, ticket, request);

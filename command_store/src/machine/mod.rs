@@ -38,6 +38,7 @@ mod sync_point;
 mod update;
 mod views;
 mod wait;
+mod withdraw;
 
 use crate::backlog::BacklogLimits;
 use crate::cfk::{CommandsForKey, EntryStatus};
@@ -383,7 +384,8 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     fn on_request(&mut self, turn: &mut Turn<'_>, from: NodeId, ticket: Ticket, request: Request) {
-        let is_about_one = !matches!(request.verb, Verb::RecoverAwait(_)) && !request.verb.is_about_shards();
+        let is_about_one =
+            !matches!(request.verb, Verb::RecoverAwait(_) | Verb::Withdraw(_)) && !request.verb.is_about_shards();
         if let Some(why) = self.refusal(&request) {
             let reply_to = ReplyTo { from, ticket, txn_id: request.txn_id, ballot: request.verb.ballot() };
             return self.refuse(turn, reply_to, why);
@@ -426,6 +428,7 @@ impl<H: Hooks> CommandStore<H> {
             Verb::BeginInvalidation(begin) => self.on_begin_invalidation(turn, reply_to, scope, begin),
             Verb::RecoverAwait(wait) => self.on_recover_await(turn, reply_to, &scope, wait),
             Verb::CheckStatus(_) => self.on_check_status(turn, reply_to, &scope),
+            Verb::Withdraw(withdraw) => self.on_withdraw(turn, reply_to, scope, withdraw),
             Verb::GetEphemeralReadDeps(get) => self.on_get_ephemeral_read_deps(turn, reply_to, &scope, get),
             Verb::ReadEphemeral(read) => self.on_read_ephemeral(turn, reply_to, &scope, read),
             Verb::ListKeys(list) => self.on_list_keys(turn, reply_to, list),

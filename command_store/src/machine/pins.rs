@@ -289,14 +289,19 @@ impl<H: Hooks> CommandStore<H> {
             }
         }
         // Only this step moves the clock. In the later ones the time comes from the client.
-        if !turn.hlc.is_held() && at.0 <= turn.hlc.read(turn.now).0.saturating_add(self.config.max_clock_skew.0) {
-            turn.hlc.hear(at);
-        }
+        self.hear_within_skew(turn, at);
         if self.votes_above(turn, at) { SnapshotReply::Fixed } else { SnapshotReply::Behind }
     }
 
+    /// Advances the clock to `at`, unless that is further ahead than any healthy node's clock.
+    pub(super) fn hear_within_skew(&self, turn: &Turn<'_>, at: Hlc) {
+        if !turn.hlc.is_held() && at.0 <= turn.hlc.read(turn.now).0.saturating_add(self.config.max_clock_skew.0) {
+            turn.hlc.hear(at);
+        }
+    }
+
     /// Raises the vote floor to `at`, unless that is ahead of the clock. Returns whether the floor has reached it.
-    fn votes_above(&mut self, turn: &mut Turn<'_>, at: Hlc) -> bool {
+    pub(super) fn votes_above(&mut self, turn: &mut Turn<'_>, at: Hlc) -> bool {
         if at <= turn.hlc.read(turn.now)
             && let Some(range) = self.config.topology.shards().first().map(|shard| shard.range)
         {

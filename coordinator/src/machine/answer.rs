@@ -128,6 +128,7 @@ impl Subject {
             was_bundled: false,
             is_ephemeral: false,
             class: None,
+            lease: None,
             held: 0,
         })
     }

@@ -46,6 +46,7 @@ impl<H: Hooks> Coordinator<H> {
             was_bundled: false,
             is_ephemeral: false,
             class: None,
+            lease: None,
             held: 0,
         }
     }
@@ -63,6 +64,9 @@ impl<H: Hooks> Coordinator<H> {
         arrival.keys.dedup();
         arrival.is_ephemeral = self.is_ephemeral(&arrival);
         arrival.class = self.class_of(&arrival);
+        if arrival.lease.is_some() && arrival.class.is_none() {
+            return refuse(out, arrival.request, NotApplied::Invalidated);
+        }
         match self.queues.enter(arrival) {
             Admission::Now(arrival) => self.begin_or_join(turn, out, arrival),
             Admission::Later => {}
@@ -127,6 +131,7 @@ impl<H: Hooks> Coordinator<H> {
         self.config.client_deadline = new.client_deadline;
         self.config.inform_delay = new.inform_delay;
         self.config.bundle_wait = new.bundle_wait;
+        self.config.delegate_max = new.delegate_max;
         self.config.attempts_max = new.attempts_max;
         self.config.active_max = new.active_max;
         self.config.in_flight_max = new.in_flight_max;
@@ -174,7 +179,13 @@ impl<H: Hooks> Coordinator<H> {
     }
 
     /// Refuses a transaction that holds its slots, or the `members` of a bundle.
-    fn refuse_admitted(&mut self, out: &mut Effects, arrival: &Arrival, members: &[Arrival], why: &NotApplied) {
+    pub(super) fn refuse_admitted(
+        &mut self,
+        out: &mut Effects,
+        arrival: &Arrival,
+        members: &[Arrival],
+        why: &NotApplied,
+    ) {
         for one in if members.is_empty() { std::slice::from_ref(arrival) } else { members } {
             self.queues.leave(one.counted());
             refuse(out, one.request, why.clone());
@@ -190,7 +201,8 @@ impl<H: Hooks> Coordinator<H> {
         mut members: Vec<Arrival>,
     ) {
         invariant!(arrival.held == arrival.counted().len(), "a transaction starts with a slot at each of its keys");
-        if !self.has_time_to_retry(&arrival, turn.0) {
+        // Only the body of a bundle can have a lease.
+        if arrival.lease.is_some() || !self.has_time_to_retry(&arrival, turn.0) {
             return self.refuse_admitted(out, &arrival, &members, &NotApplied::Invalidated);
         }
         let Arrival { request, kind, arrived_at, deadline, is_retry, is_ephemeral, .. } = arrival;
@@ -217,6 +229,8 @@ impl<H: Hooks> Coordinator<H> {
             && !is_slow
             // Its own vote would not wait for the lower ids of other regions.
             && !is_contended
+            // A withdrawal relies on the votes of a majority.
+            && members.iter().all(|member| member.lease.is_none())
             && (!protocol::bundle::can_split(&arrival.body) || groups.iter().all(|group| group.replica_count() == 3));
         let shape = TxnShape {
             domain: Domain::Key,

@@ -42,6 +42,8 @@ const SEARCHED_MAX: usize = 32;
 pub(super) struct BundleClass {
     /// A hash of its kind, its [`FailureDomain`] and its first slow key.
     pub(super) hash: u64,
+    /// A hash of its [`FailureDomain`] alone, which is the same on all nodes.
+    pub(super) domain: u32,
     /// The epoch in which it has those replicas. It is part of the hash.
     pub(super) epoch: Epoch,
     /// See [`Bundling::Shared`].
@@ -88,8 +90,11 @@ impl Forming {
 }
 
 impl<H: Hooks> Coordinator<H> {
-    /// For simulation: the client request that waits for the transaction or member `id`.
+    /// For simulation: the client request that waits for the transaction, member or lease `id`.
     pub fn request_of(&self, id: TxnId) -> Option<RequestId> {
+        if let Some(request) = self.delegation.delegated.request_of(id) {
+            return Some(request);
+        }
         let (whole, index) = bundle::split_id(id);
         let subject = &self.coordinations.get(&whole)?.subject;
         index.map_or(subject.client, |index| subject.members.get(index).map(|member| member.request))
@@ -129,7 +134,14 @@ impl<H: Hooks> Coordinator<H> {
         let epoch = self.config.topology.epoch();
         let hash = FxBuildHasher.hash_one((domain, kind as u8, epoch.0, slow_token));
         let joins_waves = !arrival.is_ephemeral && slow_token.is_none();
-        Some(BundleClass { hash, epoch, shares_keys, spans_sets, joins_waves })
+        Some(BundleClass {
+            hash,
+            domain: (domain >> u32::BITS) as u32 ^ domain as u32,
+            epoch,
+            shares_keys,
+            spans_sets,
+            joins_waves,
+        })
     }
 
     /// The hash of the [`FailureDomain`] of a transaction on `keys`, and whether it has several replica sets. `None` if it
@@ -208,6 +220,11 @@ impl<H: Hooks> Coordinator<H> {
         }
     }
 
+    /// The cluster version that decides the format of bundles.
+    pub(super) fn bundle_version(&self) -> ClusterVersion {
+        if self.hooks.mutant(Mutant::BundleWaitsWhole) { ClusterVersion::V3 } else { self.config.version }
+    }
+
     fn members_max(&self, member: &Arrival) -> usize {
         self.config.bundle_max.min(if member.is_ephemeral { READS_MAX } else { bundle::MEMBERS_MAX })
     }
@@ -247,7 +264,10 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Starts the bundles that have formed, except those that wait for more members.
     pub(super) fn begin_bundles(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        let is_awaited = |id| self.coordinations.get(&id).is_some_and(|ahead| ahead.subject.client.is_some());
+        let is_awaited = |id| match self.coordinations.get(&id) {
+            Some(ahead) => ahead.subject.client.is_some(),
+            None => self.delegation.delegated.request_of(id).is_some(),
+        };
         self.filling.retain(turn.0.mono, is_awaited);
         if self.forming.is_empty() {
             return self.queues.end_sharing();
@@ -264,18 +284,18 @@ impl<H: Hooks> Coordinator<H> {
                 self.queues.end_sharing_at(member.counted());
             }
         }
-        for Forming { members, .. } in forming.extract_if(.., |one| one.due.is_none()) {
-            let members = match <[Arrival; 1]>::try_from(members) {
-                Ok([alone]) => {
-                    self.begin(turn, out, alone, Vec::new());
-                    continue;
-                }
-                Err(members) => members,
-            };
+        for Forming { mut members, .. } in forming.extract_if(.., |one| one.due.is_none()) {
+            if let Some(delegate) = self.delegate_of(turn.0.mono, &members) {
+                self.delegate(turn, out, delegate, members);
+                continue;
+            }
+            if members.len() == 1 && members[0].lease.is_none() {
+                self.begin(turn, out, members.remove(0), Vec::new());
+                continue;
+            }
 
-            let waits_whole = self.hooks.mutant(Mutant::BundleWaitsWhole);
-            let version = if waits_whole { ClusterVersion::V3 } else { self.config.version };
-            let (keys, body) = bundle::join(version, members.iter().map(|member| (&member.keys[..], &member.body)));
+            let joined = members.iter().map(|member| (&member.keys[..], &member.body, member.lease));
+            let (keys, body) = bundle::join_leased(self.bundle_version(), joined);
             let is_traced = members.iter().any(|member| member.txn_trace.is_some());
             let has_write = members.iter().any(|member| member.kind == TxnKind::Write);
             let whole = Arrival {
@@ -291,6 +311,7 @@ impl<H: Hooks> Coordinator<H> {
                 was_bundled: false,
                 is_ephemeral: members[0].is_ephemeral,
                 class: None,
+                lease: None,
             };
             self.begin(turn, out, whole, members);
         }
@@ -337,6 +358,8 @@ impl Subject {
                     ClientOutcome::Applied { result, path, at, waits }
                 }
                 (ClientOutcome::Unknown | ClientOutcome::Forgotten, _) => ClientOutcome::Unknown,
+                // Its origin runs it again.
+                _ if member.lease.is_some() => ClientOutcome::NotApplied(NotApplied::Invalidated),
                 (ClientOutcome::NotApplied(_), _) if !has_time => outcome.clone(),
                 (ClientOutcome::Applied { .. } | ClientOutcome::NotApplied(_), _) => {
                     env.note(Note::Unbundled);

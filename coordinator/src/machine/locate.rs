@@ -7,6 +7,7 @@
 //! The lookup does not invalidate an unknown id, because a promise without keys could never be garbage-collected.
 
 use super::bundles::outcome_of_member;
+use super::delegation::is_lease;
 use super::inquire::Inquiring;
 use super::subject::Subject;
 use super::{Coordinator, Env, Phase, Transition};
@@ -60,6 +61,11 @@ impl<H: Hooks> Coordinator<H> {
     /// Starts the queued lookups whose transaction has no local coordination, and times out the others when due.
     pub(super) fn start_queued_lookups(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
         for lookup in std::mem::take(&mut self.lookups) {
+            if is_lease(lookup.txn_id) {
+                // The replicas know no such id, although the transaction may have taken effect.
+                lookup.answer_unknown(out);
+                continue;
+            }
             // The existing coordination may be another lookup of the same id.
             if !self.coordinations.contains_key(&protocol::bundle::split_id(lookup.txn_id).0) {
                 self.ask(turn, out, lookup);

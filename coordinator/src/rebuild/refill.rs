@@ -96,7 +96,10 @@ impl<H: Hooks> Refill<H> {
         match message {
             Message::Request(request) => self.recovery.on_request(request),
             Message::Reply(reply) => self.on_reply(from, reply, copied),
-            Message::InformDurable(_) | Message::InformTraced(_) => {}
+            Message::InformDurable(_)
+            | Message::InformTraced(_)
+            | Message::Delegate(_)
+            | Message::InformDelegated(_) => {}
         }
     }
 

@@ -7,8 +7,8 @@ mod compact;
 
 use crate::command::CommandDiff;
 use crate::message::{
-    EphemeralReadDeps, INFORM_DURABLE, INFORM_TRACED, InformDurable, Message, PreAccept, ReadOk, Reply, ReplyVerb,
-    Request, TraceSession, Verb,
+    DELEGATE, Delegate, EphemeralReadDeps, INFORM_DELEGATED, INFORM_DURABLE, INFORM_TRACED, InformDelegated,
+    InformDurable, Message, PreAccept, ReadOk, Reply, ReplyVerb, Request, TraceSession, Verb,
 };
 use crate::route::{Participants, Route, Scope};
 use crate::shared_record::Sharing;
@@ -127,6 +127,8 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
             .and_then(|()| reply.verb.write(&mut Serializer::new(out))),
         Message::InformDurable(inform) => put(inform, out),
         Message::InformTraced(session) => put(session, out),
+        Message::Delegate(delegate) => put(delegate, out),
+        Message::InformDelegated(inform) => put(inform, out),
     };
     written.expect("serializing to memory cannot fail");
 }
@@ -149,7 +151,7 @@ impl Header {
     pub fn peek(bytes: &[u8]) -> Option<Self> {
         let (&[kind, version], body) = bytes.split_first_chunk::<2>()?;
         let txn_id = match version {
-            _ if kind == INFORM_DURABLE || kind == INFORM_TRACED => return None,
+            _ if matches!(kind, INFORM_DURABLE | INFORM_TRACED | DELEGATE | INFORM_DELEGATED) => return None,
             COMPACT | PACKED | TERSE => TxnId::from_timestamp(Timestamp::from_bytes(body.first_chunk::<20>()?).ok()?)?,
             _ if kind < 64 => TxnId::deserialize(&mut reader(version, body).ok()?).ok()?,
             _ => return None,
@@ -183,6 +185,10 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
         Message::InformDurable(InformDurable::deserialize(&mut body)?)
     } else if kind == INFORM_TRACED {
         Message::InformTraced(TraceSession::deserialize(&mut body)?)
+    } else if kind == DELEGATE {
+        Message::Delegate(Delegate::deserialize(&mut body)?)
+    } else if kind == INFORM_DELEGATED {
+        Message::InformDelegated(InformDelegated::deserialize(&mut body)?)
     } else if kind < 64 {
         let txn_id = TxnId::deserialize(&mut body)?;
         let scope = Scope::deserialize(&mut body)?;

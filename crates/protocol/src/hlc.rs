@@ -47,6 +47,8 @@ pub struct NodeClock {
 #[derive(Debug)]
 struct ClockState {
     last: AtomicU64,
+    /// See [`NodeClock::resumed_at`].
+    resumed_at: AtomicU64,
     reserved: AtomicU64,
     wanted: AtomicU64,
     is_held: AtomicBool,
@@ -72,6 +74,7 @@ impl NodeClock {
     pub fn new(node: NodeId, epoch: Epoch, resume_at: Hlc) -> Self {
         let shared = ClockState {
             last: AtomicU64::new(resume_at.0),
+            resumed_at: AtomicU64::new(resume_at.0),
             reserved: AtomicU64::new(0),
             wanted: AtomicU64::new(0),
             is_held: AtomicBool::new(false),
@@ -132,7 +135,13 @@ impl NodeClock {
     /// Ends a hold, and issues only values above `time` from now on.
     pub fn advance_to(&self, time: Hlc) {
         self.shared.last.fetch_max(time.0, Ordering::Relaxed);
+        self.shared.resumed_at.fetch_max(time.0, Ordering::Relaxed);
         self.shared.is_held.store(false, Ordering::Relaxed);
+    }
+
+    /// A time that is not below any reading at which an earlier run of this node could issue ids.
+    pub fn resumed_at(&self) -> Hlc {
+        Hlc(self.shared.resumed_at.load(Ordering::Relaxed))
     }
 
     /// The highest value that the clock has reached or reserved.

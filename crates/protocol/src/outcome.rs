@@ -5,13 +5,14 @@ use crate::message::Backlog;
 use crate::node_set::NodeSet;
 use crate::time::Micros;
 use crate::timestamp::Timestamp;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const RETRY_MIN: Micros = Micros(10_000);
 const RETRY_MAX: Micros = Micros::from_secs(10);
 
 /// The protocol path on which a transaction was decided.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum Path {
     /// A fast quorum of every shard voted for the id as execution time.
     Fast,
@@ -108,7 +109,7 @@ impl fmt::Display for NotApplied {
 }
 
 /// How long a client's transaction has waited for others in its last attempt, by its coordinator's clock.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Waits {
     /// From its arrival at the coordinator to its start.
     pub queue: Micros,

@@ -131,6 +131,7 @@ fn verbs() -> Vec<Verb> {
             bytes: 7,
         }),
         Verb::UseSnapshot(snapshots::request()),
+        Verb::Withdraw(Withdraw { delegate: NodeId(2), after: id(20), end: Hlc(30) }),
     ]
 }
 
@@ -282,6 +283,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             latest: Hlc(7),
         }),
         ReplyVerb::SnapshotReply(snapshots::reply()),
+        ReplyVerb::Withdrawn(Withdrawn { member: Some(id(21)) }),
     ]
 }
 
@@ -314,7 +316,24 @@ fn samples() -> Vec<Message> {
     let replies =
         reply_verbs().into_iter().map(|verb| Message::Reply(Reply { txn_id: id(20), ballot: ballot(), verb }));
     let inform = InformDurable { durability: Durability::Majority, ids: [id(1), id(2)].into() };
-    requests.chain(replies).chain([Message::InformDurable(inform), Message::InformTraced(traced())]).collect()
+    let notices = [Message::InformDurable(inform), Message::InformTraced(traced())];
+    requests.chain(replies).chain(notices).chain(delegation_samples()).collect()
+}
+
+fn delegation_samples() -> [Message; 2] {
+    let member = DelegatedTxn { lease: id(20), is_write: true, keys: vec![key(1), key(2)], body: txn().body };
+    let applied = AppliedMember {
+        txn_id: id(21),
+        at: id(21).as_timestamp(),
+        path: Path::Fast,
+        waits: Waits { queue: Micros(3), dependencies: Micros(4) },
+        result: txn().body,
+    };
+    let results = [Some(applied), None].map(|applied| DelegatedResult { lease: id(20), applied }).into();
+    [
+        Message::Delegate(Delegate { class: 7, end: Hlc(30), members: vec![member] }),
+        Message::InformDelegated(InformDelegated { results }),
+    ]
 }
 
 fn encoded(message: &Message) -> Vec<u8> {

@@ -132,7 +132,9 @@ fn coordination_of(message: &Message) -> Option<(TxnId, Ballot)> {
             protocol::message::ReplyVerb::CheckStatusReply(_) => None,
             _ => Some((reply.txn_id, reply.ballot)),
         },
-        Message::InformDurable(_) | Message::InformTraced(_) => None,
+        Message::InformDurable(_) | Message::InformTraced(_) | Message::Delegate(_) | Message::InformDelegated(_) => {
+            None
+        }
     }
 }
 

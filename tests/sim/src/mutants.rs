@@ -136,6 +136,10 @@ impl Search {
             Mutant::SplitIgnoresLinks | Mutant::SplitKeyReadAgain => {
                 (Swarm, None, 2000, &["I10", "I16", "I19", "T-DSG", "T-CONV"])
             }
+            Mutant::WithdrawalClosesNothing
+            | Mutant::WithdrawsFromOneReplica
+            | Mutant::DelegateRunsCopies
+            | Mutant::DelegateIgnoresRestart => (Swarm, Some(Layout::SixDisjoint), 100_000, &["T-DSG"]),
             Mutant::SplitSkipsWait => (Swarm, None, 2000, &["I3", "I4"]),
             Mutant::SplitNotReplayed => (Swarm, None, 2000, &["T-JRN", "T-CONV", "I19"]),
             Mutant::BundleTakesFastQuorum => (Island, five, 1_000_000, &["I1", "I7"]),
@@ -247,29 +251,32 @@ impl Search {
                 Mutant::BundleWaitsWhole | Mutant::OutcomeNeverSplit | Mutant::BundleRecoveryWaits
             )),
             has_feed: self.checkers == ["T-FEED"],
-            has_bundles: Some(matches!(
-                mutant,
-                Mutant::BundleRetriedWhole
-                    | Mutant::OutdatedEntryLosesNewWrites
-                    | Mutant::ForeignSweepTrusted
-                    | Mutant::ComparedBeforeFlush
-                    | Mutant::RejoinsBeforeApplying
-                    | Mutant::SnapshotReadsStaleRows
-                    | Mutant::BundledReadIgnoresDeps
-                    | Mutant::BundleIgnoresNewReplicas
-                    | Mutant::BundleWaitsWhole
-                    | Mutant::SplitIgnoresLinks
-                    | Mutant::SplitSkipsWait
-                    | Mutant::SplitKeyReadAgain
-                    | Mutant::SplitNotReplayed
-                    | Mutant::CopyRefersToOldRecord
-                    | Mutant::OutcomeNeverSplit
-                    | Mutant::BundleRecoveryWaits
-                    | Mutant::BundleTakesFastQuorum
-                    | Mutant::MemberMissesWrite
-                    | Mutant::FirstMemberWins
-                    | Mutant::MemberReadsExpired
-            )),
+            has_bundles: Some(
+                mutant.is_of_delegation()
+                    || matches!(
+                        mutant,
+                        Mutant::BundleRetriedWhole
+                            | Mutant::OutdatedEntryLosesNewWrites
+                            | Mutant::ForeignSweepTrusted
+                            | Mutant::ComparedBeforeFlush
+                            | Mutant::RejoinsBeforeApplying
+                            | Mutant::SnapshotReadsStaleRows
+                            | Mutant::BundledReadIgnoresDeps
+                            | Mutant::BundleIgnoresNewReplicas
+                            | Mutant::BundleWaitsWhole
+                            | Mutant::SplitIgnoresLinks
+                            | Mutant::SplitSkipsWait
+                            | Mutant::SplitKeyReadAgain
+                            | Mutant::SplitNotReplayed
+                            | Mutant::CopyRefersToOldRecord
+                            | Mutant::OutcomeNeverSplit
+                            | Mutant::BundleRecoveryWaits
+                            | Mutant::BundleTakesFastQuorum
+                            | Mutant::MemberMissesWrite
+                            | Mutant::FirstMemberWins
+                            | Mutant::MemberReadsExpired
+                    ),
+            ),
             has_programs: None,
             has_extremes: Some(OF_EXTREMES.contains(&mutant) || self.checkers == ["T-SNAPSHOT"]),
             quorum_mutant: None,

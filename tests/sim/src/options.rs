@@ -160,6 +160,8 @@ pub struct Options {
     /// Whether workers are often busy, so that bundles wait for members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_busy_workers: bool,
+    /// Whether workers are always busy, and pass their bundles across replica sets to delegates.
+    pub(crate) has_delegates: bool,
     /// Whether messages and deltas pass through their encodings, and outcomes refer to their bodies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_encodings: bool,
@@ -419,6 +421,7 @@ impl Options {
             has_bundles: false,
             has_old_bundles: false,
             has_busy_workers: false,
+            has_delegates: false,
             has_encodings: false,
             has_programs: false,
             has_regions: false,

@@ -20,7 +20,11 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 48] = [
+const ONLY_SCRIPTED: [Mutant; 52] = [
+    Mutant::WithdrawalClosesNothing,
+    Mutant::WithdrawsFromOneReplica,
+    Mutant::DelegateRunsCopies,
+    Mutant::DelegateIgnoresRestart,
     Mutant::LocalReadSkipsComparison,
     Mutant::LocalReadTrustsClock,
     Mutant::AnyReplicaRulesOutBundle,

@@ -504,7 +504,7 @@ pub(super) fn put_message(message: &Message, form: u8, out: &mut Vec<u8>) -> Opt
             put_reply(verb, to)
         }
         Message::InformDurable(inform) => inform.put(to),
-        Message::InformTraced(_) => None,
+        Message::InformTraced(_) | Message::Delegate(_) | Message::InformDelegated(_) => None,
     }
 }
 

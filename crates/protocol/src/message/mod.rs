@@ -7,6 +7,7 @@ mod accept;
 mod apply;
 mod commit;
 mod compare;
+mod delegation;
 mod early_read;
 mod ephemeral;
 mod inspect;
@@ -30,6 +31,7 @@ pub use accept::{Accept, AcceptKind, AcceptOutcome, AcceptReply, NotAccept};
 pub use apply::{Apply, ApplyOutcome, ApplyReply, InformDurable};
 pub use commit::{Commit, CommitOutcome, CommitReply, Stable, StableKind, StableReply};
 pub use compare::{CompareEntries, EntriesCompared, EntriesHashed, HashEntries};
+pub use delegation::{AppliedMember, Delegate, DelegatedResult, DelegatedTxn, InformDelegated, Withdraw, Withdrawn};
 pub use early_read::{EarlyRead, EarlyReadStatus, GcWatermarks};
 pub use ephemeral::{EphemeralReadDeps, GetEphemeralReadDeps, ReadEphemeral};
 pub use inspect::{EntriesInspected, EntryFault, InspectEntries};
@@ -70,6 +72,10 @@ pub enum Message {
     InformDurable(InformDurable),
     /// To the client port.
     InformTraced(TraceSession),
+    /// To the coordinator of one worker.
+    Delegate(Delegate),
+    /// To the coordinators that have issued its leases.
+    InformDelegated(InformDelegated),
 }
 
 impl Message {
@@ -80,6 +86,8 @@ impl Message {
             Self::Reply(reply) => reply.verb.kind(),
             Self::InformDurable(_) => INFORM_DURABLE,
             Self::InformTraced(_) => INFORM_TRACED,
+            Self::Delegate(_) => DELEGATE,
+            Self::InformDelegated(_) => INFORM_DELEGATED,
         }
     }
 
@@ -90,6 +98,8 @@ impl Message {
             Self::Reply(reply) => reply.verb.name(),
             Self::InformDurable(_) => "InformDurable",
             Self::InformTraced(_) => "InformTraced",
+            Self::Delegate(_) => "Delegate",
+            Self::InformDelegated(_) => "InformDelegated",
         }
     }
 
@@ -98,7 +108,7 @@ impl Message {
         match self {
             Self::Request(request) => Some(request.txn_id),
             Self::Reply(reply) => Some(reply.txn_id),
-            Self::InformDurable(_) | Self::InformTraced(_) => None,
+            Self::InformDurable(_) | Self::InformTraced(_) | Self::Delegate(_) | Self::InformDelegated(_) => None,
         }
     }
 }
@@ -205,6 +215,7 @@ verb_enum! {
         CompareEntries = 32,
         InspectEntries = 33,
         UseSnapshot = 40,
+        Withdraw = 41,
     }
 }
 
@@ -241,6 +252,7 @@ verb_enum! {
         EntriesCompared = 95,
         EntriesInspected = 96,
         SnapshotReply = 104,
+        Withdrawn = 105,
     }
 }
 
@@ -255,6 +267,10 @@ pub struct Unavailable {
 pub(crate) const INFORM_DURABLE: u8 = 16;
 /// Kind byte of [`Message::InformTraced`].
 pub(crate) const INFORM_TRACED: u8 = 25;
+/// Kind byte of [`Delegate`].
+pub(crate) const DELEGATE: u8 = 34;
+/// Kind byte of [`InformDelegated`].
+pub(crate) const INFORM_DELEGATED: u8 = 35;
 
 impl Verb {
     /// Whether the request addresses whole shards instead of keys, and so goes to every store of a node.
@@ -282,7 +298,7 @@ impl Verb {
     /// The ballot the request is made at; zero where the verb has none.
     pub fn ballot(&self) -> Ballot {
         match self {
-            Self::PreAccept(_) | Self::CommitInvalidate(_) | Self::ListKeys(_) => Ballot::ZERO,
+            Self::PreAccept(_) | Self::CommitInvalidate(_) | Self::ListKeys(_) | Self::Withdraw(_) => Ballot::ZERO,
             Self::Close(_)
             | Self::Settle(_)
             | Self::Forget(_)
@@ -319,7 +335,7 @@ impl ReplyVerb {
     pub fn requires_fsync(&self) -> bool {
         match self {
             Self::PreAcceptOk(_) | Self::RecoverOk(_) | Self::RecoverAwaitReply(_) | Self::CheckStatusReply(_) => true,
-            Self::Closed(_) | Self::Settled(_) | Self::ResolvedPage(_) => true,
+            Self::Closed(_) | Self::Settled(_) | Self::ResolvedPage(_) | Self::Withdrawn(_) => true,
             Self::AcceptReply(reply) => {
                 matches!(reply.outcome, AcceptOutcome::Success | AcceptOutcome::AlreadyDone | AcceptOutcome::Retired)
             }

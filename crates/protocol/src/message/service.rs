@@ -1,6 +1,6 @@
 //! The first byte of every message that is not one of Accord. Peer links and the client port's relay share these values.
 
-use super::{INFORM_DURABLE, INFORM_TRACED, ReplyVerb, Verb};
+use super::{DELEGATE, INFORM_DELEGATED, INFORM_DURABLE, INFORM_TRACED, ReplyVerb, Verb};
 
 macro_rules! services {
     ($($(#[$meaning:meta])+ $variant:ident = $byte:literal,)*) => {
@@ -65,7 +65,12 @@ impl Service {
 
 /// The verb or the service of the messages that start with `byte`.
 pub fn kind_name(byte: u8) -> Option<&'static str> {
-    let notices = [(INFORM_DURABLE, "InformDurable"), (INFORM_TRACED, "InformTraced")];
+    let notices = [
+        (INFORM_DURABLE, "InformDurable"),
+        (INFORM_TRACED, "InformTraced"),
+        (DELEGATE, "Delegate"),
+        (INFORM_DELEGATED, "InformDelegated"),
+    ];
     let verb = Verb::KINDS.iter().chain(ReplyVerb::KINDS).chain(&notices).find(|(kind, _)| *kind == byte);
     verb.map(|(_, name)| *name).or(Service::of(&[byte]).map(Service::name))
 }

@@ -4,7 +4,7 @@ use super::{Generator, Language, Options, Overrides};
 use crate::checker::Rng;
 use crate::faults::{Fault, FaultClass, Planned, Tail};
 use crate::world::stream;
-use protocol::NodeId;
+use protocol::{Mutant, NodeId};
 
 /// Percentages of the runs without an island, and of those with one.
 const BUNDLES_PERCENT: u32 = 90;
@@ -15,6 +15,8 @@ const OLD_PERCENT: u32 = 10;
 /// Of those too: the runs with busy workers, and those that encode their messages and deltas.
 const BUSY_PERCENT: u32 = 20;
 const ENCODINGS_PERCENT: u32 = 10;
+/// Of those too: the runs with delegates. Only a transaction across replica sets has one.
+const DELEGATES_PERCENT: u32 = 30;
 /// Of the storms with bundles whose two shards have different replicas.
 const OUTAGE_PERCENT: u32 = 60;
 
@@ -53,6 +55,7 @@ impl Options {
         self.has_old_bundles = !self.has_holds && rng.percent(OLD_PERCENT);
         self.has_busy_workers = rng.percent(BUSY_PERCENT);
         self.has_encodings = rng.percent(ENCODINGS_PERCENT);
+        self.has_delegates = overrides.mutant.map_or(rng.percent(DELEGATES_PERCENT), Mutant::is_of_delegation);
         self
     }
 

@@ -3,8 +3,12 @@
 use super::{Event, TICK, World};
 use crate::workload::Begun;
 use coordinator::{CoordinatorInput, Submission};
-use protocol::bundle::{Bundle, member_id, split_id};
+use protocol::bundle::{Bundle, Lease, member_id, split_id};
+use protocol::message::Delegate;
 use protocol::{Ballot, Blob, ClientOutcome, NodeId, RequestId, TxnId};
+
+/// In a run with delegates, one of this many requests has a trace.
+const TRACED_SHARE: u64 = 16;
 
 /// A transaction that was submitted to a node and is not yet answered.
 pub(super) struct Waiting {
@@ -76,12 +80,14 @@ impl World<'_> {
         let waiting = Waiting { node, incarnation: self.node(node).incarnation, since: self.time };
         self.waiting.insert(request.0 as u32, waiting);
         self.trace.say(self.time, || format!("** op {} {kind:?} at {node}", request.0));
+        // A traced request is never delegated.
+        let is_traced = !self.options.has_delegates || request.0 % TRACED_SHARE == TRACED_SHARE - 1;
         let input = match std::mem::take(&mut self.is_next_near) {
             true => {
                 self.unnamed.allow_near_read();
-                CoordinatorInput::BeginNear(request, Submission { kind, keys, body, is_traced: true })
+                CoordinatorInput::BeginNear(request, Submission { kind, keys, body, is_traced })
             }
-            false => CoordinatorInput::Begin { request, kind, keys, body, is_traced: true },
+            false => CoordinatorInput::Begin { request, kind, keys, body, is_traced },
         };
         self.give_coordinator(node, input);
     }
@@ -108,10 +114,28 @@ impl World<'_> {
     pub(super) fn match_id(&mut self, node: NodeId, id: TxnId, body: &Blob) {
         if let Some(bundle) = Bundle::open(body) {
             for (index, body) in bundle.bodies().enumerate() {
-                self.match_id(node, member_id(id, index), body);
+                let Some(lease) = bundle.lease(index) else {
+                    self.match_id(node, member_id(id, index), body);
+                    continue;
+                };
+                // The origin may have withdrawn the lease, and run the operation under another id.
+                if let Some(number) = self.leases.remove(&lease) {
+                    self.ids.entry(number).or_insert(member_id(id, index));
+                }
             }
         } else if let Some(number) = self.claim(node, id, body) {
             self.ids.insert(number, id);
+        }
+    }
+
+    /// Associates the leases that `node` has issued with their operations.
+    pub(super) fn match_leases(&mut self, node: NodeId, request: &Delegate) {
+        for member in &request.members {
+            let client = self.node(node).worker_for(member.lease).coordinator.request_of(member.lease);
+            // Only the requests of the workload have no flag.
+            if let Some(number) = client.and_then(|client| u32::try_from(client.0).ok()) {
+                self.leases.insert(Lease::new(member.lease, request.end), number);
+            }
         }
     }
 

@@ -30,6 +30,8 @@ pub(super) fn shown(message: &Message) -> String {
         Message::Reply(reply) => format!("{} {:?} {:?}", reply.txn_id, reply.ballot, reply.verb),
         Message::InformDurable(inform) => format!("{inform:?}"),
         Message::InformTraced(session) => format!("{session:?}"),
+        Message::Delegate(request) => format!("{request:?}"),
+        Message::InformDelegated(inform) => format!("{inform:?}"),
     }
 }
 

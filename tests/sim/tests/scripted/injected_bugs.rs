@@ -3,12 +3,16 @@
 use crate::scripted::kit::INJECTED;
 use crate::scripted::snapshots::*;
 use crate::scripted::{bundles::*, clocks::*, feed::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
-use crate::scripted::{distances::*, early_reads::*, shared_records::*};
+use crate::scripted::{delegation::*, distances::*, early_reads::*, shared_records::*};
 use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 69] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 73] = [
+    (late_bundle_has_no_effect_after_the_withdrawal, Mutant::WithdrawalClosesNothing),
+    (replica_that_missed_the_bundle_does_not_end_the_search, Mutant::WithdrawsFromOneReplica),
+    (copies_of_a_request_run_once, Mutant::DelegateRunsCopies),
+    (copy_of_a_request_does_not_run_after_a_restart, Mutant::DelegateIgnoresRestart),
     (write_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (bundle_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (ephemeral_read_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),

@@ -41,7 +41,9 @@ pub(crate) fn seen(from: NodeId, to: NodeId, message: &Message) -> Seen {
     let is_live = match message {
         Message::Request(request) => request.verb.ballot().is_zero(),
         Message::Reply(reply) => reply.ballot.is_zero(),
-        Message::InformDurable(_) | Message::InformTraced(_) => false,
+        Message::InformDurable(_) | Message::InformTraced(_) | Message::Delegate(_) | Message::InformDelegated(_) => {
+            false
+        }
     };
     let id = message.subject().unwrap_or(TxnId::NONE);
     Seen { from: from.0, to: to.0, name: message.name(), owner: id.node().0, is_live }
