@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub(crate) const ADMISSION_RECORD: Status = Status::PreAccepted;
 pub(crate) const GC_RECORD: Status = Status::Applied;
 const READ_RECORD: Status = Status::PreApplied;
-/// It needs cluster version 3, and applies to all ranges.
+/// Tags the journal record of the vote floor, which covers all ranges. It needs cluster version 3.
 pub(crate) const VOTE_RECORD: Status = Status::Committed;
 /// Tags the record of shards that a rebuild has started empty. It needs cluster version 6.
 const LOSS_RECORD: Status = Status::Invalidated;

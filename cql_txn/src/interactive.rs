@@ -55,7 +55,7 @@ struct Recorded {
     text: usize,
     /// Each is 0 if it is unset, or 1 and a nullable value.
     values: Bytes,
-    /// It gives `now()` and `uuid()` the same values in every run.
+    /// The time and seed that give `now()` and `uuid()` the same values in every run.
     moment: Option<(u64, [u8; 16])>,
     digest: Option<[u8; 16]>,
     /// Whether its result may lack the latest writes. It needs cluster version 6.
@@ -213,7 +213,8 @@ fn needed_parts(
 
 /// The read that answers a statement.
 pub struct Trial {
-    /// It runs the statement after those earlier writes that it may see. Its result goes to [`Transaction::record`].
+    /// The program that runs the statement after those earlier writes that it may see. Its result goes to
+    /// [`Transaction::record`].
     pub program: Program,
     /// See [`crate::Bound::projection`].
     pub projection: Option<Box<Projection>>,

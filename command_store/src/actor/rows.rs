@@ -12,7 +12,8 @@ use std::time::Duration;
 /// With this many unfinished jobs, a store drops the queries that no transaction waits for, like lost messages.
 const JOBS_MAX: usize = 8192;
 
-/// It also drops such a query of a client that has waited this long for the disk. Its coordinator asks again.
+/// How long a client's query that no transaction waits for may wait for the disk. The store then drops it, and its
+/// coordinator asks again.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The most jobs that one thread runs in sequence. Batches save wake-ups, but share the latency of a slow disk.

@@ -47,26 +47,26 @@ pub enum DriverAction {
 /// How a transaction of the program has ended.
 #[derive(Clone, Copy, Debug)]
 pub enum TxnAnswer<'a> {
-    /// It has executed, with this result.
+    /// The transaction has executed, with this result.
     Applied(&'a Blob),
     /// Its replicas have not accepted it, perhaps because they have a newer schema.
     Refused,
-    /// It had no effect for another reason.
+    /// The transaction had no effect for another reason.
     Failed,
-    /// It may still execute.
+    /// The transaction may still execute.
     Unknown,
 }
 
 /// Why a program has ended without any effect. All but [`Self::Invalid`] are worth a retry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Aborted {
-    /// It exceeds a limit, or its rows cannot be read.
+    /// The program exceeds a limit, or its rows cannot be read.
     Invalid(Error),
     /// The writes to one of its tables were paused until the deadline.
     Paused(Pause),
     /// A scouting read had no answer.
     ScoutLost,
-    /// It has waited for a claim until the deadline.
+    /// The program has waited for a claim until the deadline.
     Crowded,
     /// The deadline has passed, after this many misses.
     OutOfTime(u32),

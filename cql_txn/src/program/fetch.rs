@@ -166,7 +166,7 @@ pub(crate) fn reader(body: &Blob, at: Timestamp) -> KeyReader<'_> {
     })
 }
 
-/// It stops once the data exceeds `bytes_max`, which fails the transaction.
+/// Reads what `fetches` ask of one partition. Stops once the data exceeds `bytes_max`, which fails the transaction.
 fn read(
     head: &Head,
     key: &Key,

@@ -33,7 +33,7 @@ pub(super) enum Found {
     Groups(Key, Portion),
     /// The rows that follow [`Scan::position`] in its partition.
     Rest(Key, Portion),
-    /// It is next in [`Scan::keys`], or is being read.
+    /// A partition that is next in [`Scan::keys`], or is being read.
     Unread,
 }
 

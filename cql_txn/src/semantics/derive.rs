@@ -29,7 +29,7 @@ pub(super) struct Rows {
 
 /// The key of one statement.
 pub(super) struct Computed {
-    /// It may be known although the rows are not.
+    /// The partition key, which may be known although the rows are not.
     pub(super) partition: Option<Vec<u8>>,
     pub(super) rows: Result<Rows, NoKey>,
 }

@@ -90,7 +90,7 @@ pub(super) fn run_on(
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Verdict {
     Fails,
-    /// It holds because `!=` is true for null.
+    /// The conditions hold because `!=` is true for null.
     HoldsByNull,
     Holds,
 }

@@ -24,7 +24,7 @@ pub struct Full {
 }
 
 impl Full {
-    /// It has the transactions that executed before this time.
+    /// The backup's point: it has the transactions that executed before this time.
     pub fn point(&self) -> Hlc {
         Hlc(self.manifest.point_us)
     }

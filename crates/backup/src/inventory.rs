@@ -24,7 +24,7 @@ pub enum Subject {
 pub enum Obstacle {
     /// The full backup has left it out, for this reason.
     Omitted(String),
-    /// It has got rows that no change has, by a change of mode or a restore.
+    /// A change of mode or a restore has given the table rows that are in no captured change.
     Bypassed,
     /// Its changes are missing from this time on.
     ChangesMissing(Hlc),
@@ -103,7 +103,7 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// It is right for the moments whose segments have been read.
+    /// Takes the inventory of `files`. It is right for the moments whose segments have been read.
     pub fn of(files: &Files) -> Self {
         invariant!(files.fulls.is_sorted_by_key(Full::point), "full backups are in the order of their points");
         let mut coverages = Coverages::new(files);

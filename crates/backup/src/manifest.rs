@@ -129,7 +129,7 @@ pub struct Manifest {
     pub cluster_name: String,
     /// When the backup began, in microseconds since 1970.
     pub started_at_us: u64,
-    /// It holds the transactions that executed before this time, in microseconds since 1970.
+    /// The backup's point, in microseconds since 1970. The backup holds the transactions that executed before it.
     pub point_us: u64,
     /// The parts.
     pub sections: BTreeMap<Stage, Section>,

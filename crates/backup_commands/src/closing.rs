@@ -16,7 +16,7 @@ use backup::wire::{Hindrance, Refusal, Reply, Request};
 use protocol::{ClusterVersion, Hlc, Micros, first_time_at};
 use std::collections::VecDeque;
 
-/// It is shorter than the time for which a node records writes without a request.
+/// How long [`close_below`] waits. It is shorter than the time for which a node records writes without a request.
 const TIMEOUT: Micros = Micros::from_secs(60);
 
 const RETRY_PAUSE: Micros = Micros::from_millis(50);

@@ -30,7 +30,7 @@ pub const PROGRESS_FILE: &str = "progress.json";
 /// The state of an unfinished backup. It is stored after each part.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Progress {
-    /// It counts the parts that are stored.
+    /// The manifest so far, which counts the parts that are stored.
     pub manifest: Manifest,
     /// The shards of the transactional tables, and the nodes that have a snapshot of them.
     coverage: Coverage,

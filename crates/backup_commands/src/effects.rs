@@ -97,7 +97,7 @@ pub struct Listing {
 
 /// How a folder is kept from other commands.
 pub enum Exclusion {
-    /// It is locked until this is dropped.
+    /// The folder is locked until this value is dropped.
     Locked(Box<dyn Any>),
     /// Another command has locked it.
     Busy,

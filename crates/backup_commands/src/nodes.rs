@@ -311,7 +311,8 @@ impl Nodes {
         join_all(asked).await
     }
 
-    /// It is boxed, so that the state of a request is not a part of every step that makes one.
+    /// Sends `request` to one node. The future is boxed, so that its state is not a part of every step that makes a
+    /// request.
     fn ask_one(&self, node: NodeId, connection: &Connection, request: Request) -> Pending<'static, Answer> {
         let env = self.env.clone();
         let connection = connection.clone();

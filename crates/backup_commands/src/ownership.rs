@@ -13,7 +13,7 @@ use protocol::ClusterVersion;
 #[derive(Clone, Default)]
 pub(crate) struct Ownership {
     pub(crate) owner: Option<Owner>,
-    /// It decides if there is no owner.
+    /// The schema that identifies the cluster if there is no owner.
     pub(crate) origin: Option<Origin>,
 }
 

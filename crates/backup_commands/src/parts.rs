@@ -111,7 +111,7 @@ pub struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// It keeps the entries of the tables in `schema`.
+    /// Creates the parts of one stage, which keep the entries of the tables in `schema`.
     pub fn new(writer: &'a Writer, stage: Stage, schema: &Schema) -> Self {
         let mut names = BTreeMap::new();
         for (keyspace, table) in schema.tables().filter(|(_, table)| stage.has(table)) {

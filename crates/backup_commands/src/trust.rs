@@ -75,7 +75,7 @@ impl Attested {
 
 /// The requests of one round for signed pages.
 pub struct SignedRound<'p> {
-    /// It has the keys of the nodes.
+    /// The policy that has the keys of the nodes.
     pub policy: &'p Policy,
     /// Unpredictable, so that no earlier page can be replayed.
     pub nonce: [u8; 16],

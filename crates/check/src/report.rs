@@ -28,9 +28,9 @@ pub struct Progress {
 pub enum Kind {
     /// The nodes, the view or the index lack them.
     Missing,
-    /// They have them with other values.
+    /// The nodes, the view or the index have the rows with other values.
     Changed,
-    /// They have them, and should not.
+    /// The nodes, the view or the index have the rows, and should not.
     Extra,
     /// The replicas differ, and no version has a majority of independent replicas.
     Disputed,

@@ -28,7 +28,7 @@ pub enum Request {
 pub enum Reply {
     /// The check goes on.
     Running(Progress),
-    /// It has ended.
+    /// The check has ended.
     Done(Report),
     /// No node would serve the request.
     Refused(String),

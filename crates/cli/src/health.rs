@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// It is below the timeout of the image's health check, so that the runtime records the reason.
+/// The probe's timeout. It is below that of the image's health check, so that the runtime records the reason.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The bytes of a response that are read.

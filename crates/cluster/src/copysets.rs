@@ -26,7 +26,8 @@ const FACTOR: usize = 3;
 /// Fewer nodes cannot form two disjoint sets.
 const NODES_MIN: usize = 2 * FACTOR;
 
-/// It bounds the shards of a keyspace however often the nodes change, and most numbers of sets and workers divide it.
+/// The number of cells in the ring. It bounds the shards of a keyspace however often the nodes change, and most numbers
+/// of sets and workers divide it.
 const CELLS: usize = 1152;
 
 /// No keyspace has replicas in more data centres.
@@ -43,7 +44,7 @@ const IMBALANCE_MAX: f64 = 0.15;
 
 type Ring = Vec<(NodeId, Token)>;
 
-/// It repeats a node only in a data centre with fewer than three.
+/// The nodes of one copyset. A node is repeated only in a data centre with fewer than three.
 type Set = [NodeId; FACTOR];
 
 /// One set of each data centre.
@@ -158,7 +159,8 @@ struct Holders {
 impl Holders {
     const SCORE_MAX: usize = 2 * FACTOR + 1;
 
-    /// It is higher if less data moves to `set`. The first replica matters only to keyspaces with fewer replicas.
+    /// Rates `set`: the less data moves to it, the higher. The first replica matters only to keyspaces with fewer
+    /// replicas.
     fn score(&self, set: Set) -> usize {
         2 * set.iter().filter(|node| self.replicas.contains(**node)).count() + usize::from(self.first == Some(set[0]))
     }

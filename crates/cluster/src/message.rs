@@ -12,12 +12,12 @@ pub const PREFIX: [u8; 2] = Service::Cluster.prefix(1);
 /// How much of its journal or memory a node has used for transactions that it cannot garbage-collect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub enum Pressure {
-    /// It can wait.
+    /// The node can wait.
     #[default]
     Low,
-    /// It cannot wait for a replica that is away.
+    /// The node cannot wait for a replica that is away.
     High,
-    /// It cannot wait for a replica that is catching up either.
+    /// The node cannot wait for a replica that is catching up either.
     Critical,
 }
 

@@ -32,16 +32,16 @@ pub struct Site {
 /// A node's progress in joining or leaving the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum State {
-    /// It has tokens.
+    /// The node has tokens.
     #[default]
     Normal,
-    /// It gets this many tokens once it runs.
+    /// The node gets this many tokens once it runs.
     Joining(u16),
-    /// It gets the tokens of this node once it runs.
+    /// The node gets the tokens of this other node once it runs.
     Replacing(NodeId),
     /// Its ranges move to other nodes.
     Leaving,
-    /// It is no member any more, and its id cannot be used again.
+    /// The node is no longer a member, and its id cannot be used again.
     Left,
 }
 
@@ -83,7 +83,7 @@ pub struct Metadata {
     /// Replicas may remove the feed's changes that executed before this time. It needs cluster version 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed_floor: Option<Hlc>,
-    /// It needs cluster version 5. `feed_floor` is then set too.
+    /// The cluster's identity. It needs cluster version 5. If it is set, so is `feed_floor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
     /// Whether the metadata's replicas are chosen so that no data centre or rack has half of them. Nodes of earlier

@@ -34,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum MovePhase {
     /// Nothing.
     Stable,
-    /// It waits until the transactions of earlier placements have finished.
+    /// The cluster waits until the transactions of earlier placements have finished.
     Draining,
     /// The same, where the earlier placements differ only in the replicas that were absent. No data has moved.
     Adapting,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub(crate) const CDC: &str = "cdc";
-/// It needs cluster version 4.
+/// The table option that adds row images to the feed. It needs cluster version 4.
 pub(crate) const ROW_IMAGES: &str = "cdc_row_images";
 
 /// The stored option which shows that `cdc` was set at cluster version 3. Earlier coordinators ignore `cdc`, so it could

@@ -19,7 +19,7 @@ pub struct SnapshotLimits {
     pub count_max: u32,
     /// A snapshot ends once it has not been read for this long.
     pub idle_max: Duration,
-    /// It ends at this age.
+    /// The age at which a snapshot ends.
     pub age_max: Duration,
 }
 

@@ -81,7 +81,7 @@ impl Write {
 
 enum Item<T> {
     Unverified(Write, Sealed),
-    /// It waits only for earlier operations on its partition.
+    /// A verified write, which waits only for earlier operations on its partition.
     Verified(Write),
     Operation(Option<Token>, T),
 }

@@ -119,7 +119,7 @@ pub(crate) struct Column {
     pub(crate) descending: bool,
 }
 
-/// It has no `Debug` output of its hash.
+/// A role in the catalog. Its hash never appears in `Debug` output.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Role {
     pub(crate) can_login: bool,

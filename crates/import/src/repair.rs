@@ -43,9 +43,10 @@ impl Impact {
 
 pub(crate) struct Repairer<'r> {
     work: &'r Work<'r>,
-    /// They include the columns that only the target has, which the deletion of a row takes too.
+    /// The layouts of the target's tables. They include the columns that only the target has, which the deletion of a
+    /// row takes too.
     target_layouts: BTreeMap<String, Layout>,
-    /// It is created for the first row to save.
+    /// The undo file, which is created for the first row to save.
     file: RefCell<Option<UndoWriter>>,
     /// How many more rows the operator allows it to delete.
     deletions_left: Cell<u64>,

@@ -16,7 +16,8 @@ const FORMAT: u32 = 1;
 const HEADER_BYTES_MAX: u64 = 64 << 10;
 const ROW_BYTES_MAX: u64 = 2 << 30;
 
-/// It is rewritten in place. Only the checksum and the count change, and both lie in the file's first sector.
+/// The header of an undo file, which is rewritten in place. Only the checksum and the count change, and both lie in the
+/// file's first sector.
 #[derive(Debug, Serialize, Deserialize)]
 struct Header {
     format: u32,

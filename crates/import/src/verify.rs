@@ -45,7 +45,7 @@ pub(crate) struct Verifier<'v> {
 pub(crate) struct Findings {
     pub(crate) rows: u64,
     pub(crate) differing: u64,
-    /// It does not include the deleted rows.
+    /// The number of repaired rows, without the deleted ones.
     pub(crate) repaired: u64,
     /// What a repair of the differing rows would do.
     pub(crate) impact: Impact,

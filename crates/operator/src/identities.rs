@@ -20,13 +20,13 @@ pub struct IdentitySurvey {
 
 /// The answer of one node.
 pub enum IdentityAnswer {
-    /// It has signed this with the key of its newest identity.
+    /// The node has signed this report with the key of its newest identity.
     Signed(Report),
-    /// It has signed with another key.
+    /// The node has signed with another key.
     OtherKey,
-    /// It has refused, or has not understood the request.
+    /// The node has refused, or has not understood the request.
     Refused(String),
-    /// It has not answered.
+    /// The node has not answered.
     Silent(String),
 }
 

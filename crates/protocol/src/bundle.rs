@@ -69,7 +69,7 @@ const EXPANSION_MAX: usize = 255;
 /// Whether a body may be a member of a bundle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bundling {
-    /// It runs alone.
+    /// The body runs alone.
     Never,
     /// Only if no other member has one of its keys.
     Apart,

@@ -32,13 +32,13 @@ pub enum Content {
 numbered! {
     /// How a delta in the journal relates to shared records.
     pub enum Sharing {
-        /// It is a shared record.
+        /// The delta is a shared record.
         Shared = 0,
-        /// It refers to the definition.
+        /// The delta refers to a shared record for the definition.
         LacksDefinition = 1,
-        /// It refers to the outcome.
+        /// The delta refers to a shared record for the outcome.
         LacksOutcome = 2,
-        /// It refers to the definition and the outcome.
+        /// The delta refers to shared records for the definition and the outcome.
         LacksBoth = 3,
     }
 }

@@ -55,7 +55,8 @@ pub struct ShardMap {
     /// Which replicas have wrong or copied rows. It needs cluster version 6, and is not encoded if empty.
     #[serde(default)]
     pub trust: Trust,
-    /// It needs cluster version 6, and is not encoded until an electorate has changed.
+    /// What replicas had promised when an electorate last changed. It needs cluster version 6, and is not encoded until
+    /// an electorate has changed.
     #[serde(default)]
     pub fast_floor: FastFloor,
 }

@@ -71,11 +71,11 @@ pub struct Transaction {
 pub enum Verdict {
     /// With this result.
     Executed(Blob),
-    /// It never executes, but another attempt may.
+    /// The transaction never executes, but another attempt may.
     Invalidated,
-    /// It was not started, for this reason.
+    /// The transaction was not started, for this reason.
     Refused(Error),
-    /// It may still execute.
+    /// The transaction may still execute.
     Unknown,
 }
 
@@ -174,7 +174,7 @@ enum Finding {
     Unchanged,
     /// The statement has the new states.
     Changed,
-    /// It must read the registers again.
+    /// The statement must read the registers again.
     Unobserved,
 }
 

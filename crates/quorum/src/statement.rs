@@ -48,11 +48,11 @@ impl StatementClock {
 /// What a statement does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// It only reads.
+    /// The statement only reads.
     Read,
-    /// It writes each partition by itself.
+    /// The statement writes each partition by itself.
     Write,
-    /// It writes through the batch log.
+    /// The statement writes through the batch log.
     LoggedBatch,
 }
 

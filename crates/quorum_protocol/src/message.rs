@@ -277,7 +277,7 @@ pub enum Message {
 pub enum Waiter {
     /// The message is a request.
     Sender(u64),
-    /// It is a reply.
+    /// The message is a reply.
     Receiver(u64),
 }
 

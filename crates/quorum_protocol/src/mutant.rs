@@ -73,23 +73,24 @@ pub enum Mutant {
     NewKeyUnconfirmed,
     /// A writer of a serial table proposes its own write although another is waiting for the same place.
     PendingProposalIgnored,
-    /// It does so although an accepted proposal shows that the place has been taken.
+    /// A writer of a serial table proposes its own write although an accepted proposal shows that the place has been
+    /// taken.
     LaterProposalIgnored,
-    /// It commits without checking that its ballot is still the highest.
+    /// A writer of a serial table commits without checking that its ballot is still the highest.
     ChoiceUnconfirmed,
-    /// It does not check whether another writer has committed its proposal.
+    /// A writer of a serial table does not check whether another writer has committed its proposal.
     OutcomeUnchecked,
-    /// It does not store the rows of the last commit before its own.
+    /// A writer of a serial table does not store the rows of the last commit before its own.
     EarlierRowsSkipped,
     /// A reader of a serial table ignores the writes in the last commit.
     CommitNotOverlaid,
-    /// It takes rows that are newer than the commit that it has read.
+    /// A reader of a serial table takes rows that are newer than the commit that it has read.
     NewerRowsTaken,
     /// In a batch with IF on a serial table, a deletion of the partition or a range covers the batch's own writes.
     SerialDeletionHidesInsert,
     /// A change of mode copies a range from a majority of its replicas.
     CopyReadsMajority,
-    /// It reads a range before the replicas have persisted the freeze.
+    /// A change of mode reads a range before the replicas have persisted the freeze.
     FenceNotPersisted,
     /// A replica serves the page of a frozen range without fencing it.
     PageNotFenced,
@@ -109,13 +110,13 @@ pub enum Mutant {
     RowsUnconfirmed,
     /// A conditional write takes no account of the timestamp in the register.
     RegisterTimestampIgnored,
-    /// It takes no account of the timestamp that an expired register may have had.
+    /// A conditional write takes no account of the timestamp that an expired register may have had.
     ExpiredTimestampIgnored,
-    /// It takes a register that was absent twice for unchanged, however long ago the first time was.
+    /// A conditional write takes a register that was absent twice for unchanged, however long ago the first time was.
     AbsenceTrustedForEver,
-    /// It is acknowledged at its own level, without a majority.
+    /// A conditional write is acknowledged at its own level, without a majority.
     CommitBelowMajority,
-    /// It is acknowledged while the register may keep it for longer than the table keeps a deletion.
+    /// A conditional write is acknowledged while the register may keep it for longer than the table keeps a deletion.
     ReleaseNotAwaited,
     /// The time of a coordinator's statements does not follow a correction of the calendar time.
     StatementTimeNeverFalls,
@@ -134,9 +135,9 @@ pub enum Mutant {
     BatchNotCaptured,
     /// A restore completes no batch that was logged after the snapshots of the quorum tables.
     RestoreSkipsLateBatch,
-    /// It completes every recorded batch, also one that began after the backup's point.
+    /// A restore completes every recorded batch, also one that began after the backup's point.
     RestoreAddsLaterBatch,
-    /// It repeats a batch's write to a transactional table although the full backup has its receipt.
+    /// A restore repeats a batch's write to a transactional table although the full backup has its receipt.
     RestoreIgnoresReceipts,
     /// A local level counts the replicas of all data centres, but needs only as many as the local one requires.
     RemoteReplicaCounts,

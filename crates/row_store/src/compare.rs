@@ -26,7 +26,7 @@ pub(crate) struct View<'a> {
     pub(crate) buffers: [Streamed; 2],
 }
 
-/// It is part of the format of the messages.
+/// Hashes an entry's position and value. The function is part of the format of the messages.
 fn hash(seed: u64, at: &EntryPosition, value: &[u8]) -> u64 {
     let RoutingKey { group, token } = at.key.routing;
     let place = (u128::from(at.key.table.0) << 72) | (u128::from(group) << 64) | u128::from(token.0.cast_unsigned());

@@ -90,7 +90,7 @@ impl RowsUsage {
 
 /// The state of a query after [`Rows::start`].
 pub enum Started {
-    /// It needed no read from the disk.
+    /// The answer to a query that needed no read from the disk.
     Answered(RowAnswer),
     /// Run the job, and pass its result to [`Rows::finish`].
     Job(Box<Job>),

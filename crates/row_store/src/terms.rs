@@ -5,7 +5,8 @@
 
 use protocol::{Indexer, Key};
 
-/// It is longer than any term, and sorts after all of them. Storing it needs cluster version 4.
+/// The term that stands for all terms of an entry that has too many. It is longer than any other term, and sorts after
+/// all of them. Storing it needs cluster version 4.
 pub(crate) const OVERFLOW: &[u8] = &[0xff; 257];
 
 /// The memory for the terms of one entry, each of which counts for the entry's key and `TERM_COST`. These numbers are part

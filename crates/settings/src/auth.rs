@@ -11,9 +11,9 @@ use std::time::Duration;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UnconfirmedRoles {
-    /// It refuses logins and requests, so a revocation applies everywhere within `max_staleness`.
+    /// The node refuses logins and requests, so a revocation applies everywhere within `max_staleness`.
     Refuse,
-    /// It serves with the roles that it has.
+    /// The node serves with the roles that it has.
     Serve,
 }
 

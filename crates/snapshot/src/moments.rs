@@ -50,7 +50,7 @@ pub struct Wanted {
 pub struct Recent {
     /// Its id and time.
     pub point: Point,
-    /// It has every transaction that was acknowledged longer ago.
+    /// The moment's age. The moment has every transaction that was acknowledged longer ago.
     pub age: Micros,
 }
 
@@ -71,7 +71,7 @@ struct Moment {
     holders: NodeSet,
     /// Whether each shard has a holder.
     is_complete: bool,
-    /// It has the transactions that were acknowledged before this time.
+    /// The time before which every acknowledged transaction is in the moment.
     fresh_at: Option<Micros>,
 }
 

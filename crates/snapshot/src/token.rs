@@ -24,7 +24,7 @@ const TAG: u8 = 0x80;
 pub struct Point {
     /// The snapshot.
     pub id: SnapshotId,
-    /// It has the transactions that execute below this time.
+    /// The snapshot's time. The snapshot has the transactions that execute below it.
     pub at: Hlc,
 }
 

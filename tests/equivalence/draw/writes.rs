@@ -11,7 +11,7 @@ use cql_value::{Type, is_number};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Context {
     Unconditional,
-    /// It has a condition of its own, on this partition.
+    /// The mutation has a condition of its own, on this partition.
     Testing(Partitions),
     /// Another mutation of its batch has one.
     Tested(Partitions),

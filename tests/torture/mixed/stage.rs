@@ -31,13 +31,13 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// Who decides about a node's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// It serves, and any schedule may take it.
+    /// The node serves, and any schedule may take it.
     Free,
     /// One schedule has paused or killed it, and will bring it back.
     Taken,
-    /// It runs `accordd rebuild`, whose exit the operator awaits.
+    /// The node runs `accordd rebuild`, whose exit the operator awaits.
     Rebuilding,
-    /// It never runs again.
+    /// The node never runs again.
     Gone,
 }
 
@@ -49,7 +49,7 @@ struct Node {
     is_member: bool,
     /// The operator has asked for its removal, so it may exit.
     is_removed: bool,
-    /// It is down, or has not reached a majority since its start.
+    /// Whether the node is down, or has not reached a majority since its start.
     lacks_time: bool,
 }
 

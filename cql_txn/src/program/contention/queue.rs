@@ -36,9 +36,9 @@ pub(in crate::program) struct Ask {
 #[derive(Debug)]
 pub(in crate::program) enum Admission {
     Alone,
-    /// It guesses for these programs, of which its own is the first, and calls [`Claims::share`].
+    /// The request leads a claim group: it guesses for these programs, its own first, and calls [`Claims::share`].
     Lead(Vec<Arc<Program>>),
-    /// It makes an attempt with this footprint.
+    /// The request follows its group's leader, and makes an attempt with this footprint.
     Follow(Footprint),
 }
 
@@ -47,13 +47,13 @@ enum State {
     Queued,
     /// Its claim waits.
     Claiming,
-    /// It waits for the guess of its claim group's leader.
+    /// The request waits for the guess of its claim group's leader.
     Enlisted,
     Admitted(Admission),
     Running,
 }
 
-/// It keeps its place in the queue until it ends.
+/// A request for a claim. It keeps its place in the queue until it ends.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) owner: Owner,

@@ -12,7 +12,7 @@ const RETRY_BELOW_BYTES: usize = 8 << 20;
 
 /// Whether the rows of a paged SELECT can be returned as an ordinary row set.
 pub(super) enum Fit {
-    /// They are the whole result and fit the page.
+    /// The rows are the whole result and fit the page.
     Whole,
     /// Rows are missing, but the whole result may fit the page.
     Unknown,

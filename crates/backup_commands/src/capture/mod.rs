@@ -62,7 +62,7 @@ pub struct Options {
 /// Why a capture has ended without an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
-    /// It was interrupted, and the cluster still keeps the changes.
+    /// The capture was interrupted, and the cluster still keeps the changes.
     Paused,
     /// [`stop`] has ended it, and the backup has all changes up to then.
     Stopped,
@@ -73,7 +73,7 @@ struct Capture {
     env: Env,
     location: Location,
     options: Options,
-    /// It learns the cluster's id and its members from each connection.
+    /// The cluster to capture. Its id and its members are learned from each connection.
     target: RefCell<Target>,
     version: Cell<ClusterVersion>,
     /// That of the cluster of the last connection.

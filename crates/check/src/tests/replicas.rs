@@ -18,7 +18,7 @@ const GC_LAG: u64 = 10 * SECOND;
 pub(super) struct Replica {
     pub(super) rows: Rows,
     pub(super) files: MemoryFiles,
-    /// It applies each write this long after its execution.
+    /// How long after its execution the replica applies each write.
     pub(super) lag: u64,
     pub(super) is_down: bool,
     /// The position in the log.
@@ -47,7 +47,7 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    /// It has the table `k.t`.
+    /// Creates `count` replicas with the table `k.t`.
     pub(super) fn new(count: usize, factor: u8) -> Self {
         let replica = |_| {
             let language = Arc::new(CqlSemantics);

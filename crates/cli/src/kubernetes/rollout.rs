@@ -15,7 +15,7 @@ pub(super) struct StatefulSet {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Pod {
     pub(super) name: String,
-    /// It differs between a pod and its replacement.
+    /// The id that tells a pod from its replacement.
     pub(super) uid: String,
     pub(super) node: u32,
     pub(super) revision: String,

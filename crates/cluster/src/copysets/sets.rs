@@ -7,7 +7,7 @@ use protocol::{NodeId, invariant};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// It absorbs rounding errors, and is far below one cell.
+/// The tolerance for rounding errors when shares are compared. It is far below one cell.
 const EPSILON: f64 = 1e-9;
 
 /// Where a cell is sampled. It is irrational, so that no sample falls on the bound between two shares.

@@ -15,7 +15,7 @@ pub enum Trouble {
     DiskHung,
     /// One of its workers does not run.
     WorkerHung,
-    /// It exchanges messages with none of its peers.
+    /// The node exchanges messages with none of its peers.
     Isolated,
     /// Its process stops again and again.
     Pauses,

@@ -27,7 +27,7 @@ pub(super) struct Peer {
     /// The last probe of this connection, and when it arrived.
     pub(super) last: Option<(Micros, Probe)>,
     pub(super) round_trip: Option<Micros>,
-    /// It outlasts the connection.
+    /// The distance to the peer, which outlasts the connection.
     pub(super) distance: Distance,
     /// For how long a probe in either direction was overdue at the last tick.
     gap: Micros,

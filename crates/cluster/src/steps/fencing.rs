@@ -22,13 +22,13 @@ pub(super) const FAILED: [Obstacle; 3] = [Obstacle::Silent, Obstacle::Unable, Ob
 /// Why a node holds garbage collection back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Obstacle {
-    /// It sends no status.
+    /// The node sends no status.
     Silent,
     /// See [`crate::Status::is_able`].
     Unable,
-    /// It has not adopted the current epoch, or it receives rows and has not stored the current schema.
+    /// The node has not adopted the current epoch, or it receives rows and has not stored the current schema.
     Outdated,
-    /// It lacks transactions that the others have applied.
+    /// The node lacks transactions that the others have applied.
     CatchingUp,
 }
 

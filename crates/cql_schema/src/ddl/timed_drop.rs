@@ -15,11 +15,11 @@ const OPTION_PREFIX: &str = "closed:";
 /// What happens to the columns of a [`TableChange::TimedDrop`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum DropStep {
-    /// They take no further values.
+    /// The columns take no further values.
     Close,
-    /// They take values again.
+    /// The columns take values again.
     Reopen,
-    /// They are dropped.
+    /// The columns are dropped.
     Finish {
         /// The version of the schema that the nodes had before the scan. The columns must have been closed ever since.
         scanned: u64,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-/// It is below the 2 s after which the Java driver gives up a request.
+/// How long to wait for reports. It is below the 2 s after which the Java driver abandons a request.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The most orders that wait for one thread.

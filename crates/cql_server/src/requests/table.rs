@@ -18,11 +18,11 @@ use tokio::sync::Notify;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Phase {
-    /// It has not started, and checks for a stop before it does.
+    /// The request has not started, and checks for a stop before it does.
     Waiting,
-    /// It has no effect, so its client can be answered while replicas still work on it.
+    /// The request has no effect, so its client can be answered while replicas still work on it.
     Reading,
-    /// It may have an effect.
+    /// The request may have an effect.
     Acting,
 }
 

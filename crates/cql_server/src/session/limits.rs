@@ -20,11 +20,13 @@ const WAIT_DIVISOR: u32 = 4;
 /// What applies to a request. Each kind adds to the one before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Regime {
-    /// It is only listed, so that no limit locks an operator out.
+    /// A request that is listed but exempt from role limits, so that an operator can always get in.
     Listed,
-    /// It counts against the role's requests in flight and per second. It may wait for long without doing work.
+    /// A request that counts against the role's requests in flight and per second. It may wait for long without doing
+    /// work.
     Counted,
-    /// It has a timeout and takes a slot of the share, but does not wait for one, because others may be waiting for it.
+    /// A request that has a timeout and takes a slot of the share. It does not wait for the slot, because other
+    /// requests may be waiting for it.
     Urgent,
     Shared,
 }

@@ -257,7 +257,7 @@ pub enum Alteration {
         if_exists: bool,
         /// The column.
         column: Name,
-        /// They replace all that the column has.
+        /// The constraints that replace all those of the column.
         constraints: Vec<Constraint>,
     },
 }

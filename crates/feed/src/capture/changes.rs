@@ -144,7 +144,8 @@ impl ChangesRead {
         Ok(self.retry(env.now.mono, if has_changes { Micros(0) } else { RETRY_PAUSE }))
     }
 
-    /// It ends with the capture, or where a further group gets a table. That group cannot hinder the times before.
+    /// The next interval to read. It ends with the capture, or where a further group gets a table. That group cannot
+    /// hinder the times before.
     fn next_interval(&self, context: &Context<'_>) -> Result<Interval, Error> {
         let through = context.history.through().hlc();
         let versions = context.history.between(self.from, first_time_at(through));

@@ -46,10 +46,10 @@ pub enum SerialStep {
 /// Why a statement has failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SerialError {
-    /// It has written nothing.
+    /// The statement is invalid, and has written nothing.
     #[error("{0}")]
     Invalid(#[from] Error),
-    /// It may have been applied.
+    /// The write may have been applied.
     #[error("too many other writes to the partition have followed to tell whether this one was applied")]
     Overtaken,
 }

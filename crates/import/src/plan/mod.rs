@@ -52,9 +52,9 @@ pub(crate) struct Plan {
     /// The target will lack these, or behave differently in a way that the application can notice.
     pub(crate) losses: Vec<String>,
     pub(crate) notes: Vec<String>,
-    /// They come before the rows.
+    /// The steps to run before the rows are copied.
     pub(crate) steps: Vec<Step>,
-    /// They come after the rows, because a constraint does not hold for the rows that are older than it.
+    /// The steps that add constraints. They come after the rows, because a constraint does not hold for older rows.
     pub(crate) constraints: Vec<Step>,
     /// The views and unique indexes that are not built yet. They come last, because a partial copy may have duplicates.
     pub(crate) views: Vec<Step>,

@@ -33,7 +33,7 @@ pub(crate) struct SavedRow {
     new: Vec<SavedCell>,
 }
 
-/// It names its column, because positions change when the table is altered.
+/// A cell of a saved row. It names its column, because positions change when the table is altered.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct SavedCell {
     column: String,

@@ -168,7 +168,7 @@ type Answered = Box<dyn FnOnce(Outcome)>;
 pub(crate) struct QuorumService {
     /// That of all kinds of table. It is here because every kind of node has this service.
     pub(crate) row_limit: Arc<RowLimit>,
-    /// They are here because a node that serves only hardened tables has no other service.
+    /// The nodes' identities. They are here because a node that serves only hardened tables has no other service.
     pub(crate) identities: Arc<Identities>,
     /// The result of the last reload, which is here for the same reason.
     pub(crate) file_state: RefCell<crate::setup::FileState>,

@@ -16,7 +16,7 @@ pub struct EarlyRead {
     pub data: Vec<(Key, Bytes)>,
     /// The dependencies that the store knew at those keys. It had applied them all.
     pub deps: Deps,
-    /// It had also applied all transactions below these.
+    /// The store's GC watermarks. It had also applied all transactions below them.
     pub gc_before: GcWatermarks,
 }
 

@@ -21,7 +21,7 @@ pub struct GetRangeDeps {
 /// The writes that a replica has not garbage-collected. Does not wait for fsync.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RangeDeps {
-    /// It has no key without a write.
+    /// The writes, by key. A key without a write is left out.
     pub deps: Deps,
     /// The last key that `deps` covers; `None` if it covers all that were asked for.
     pub through: Option<Key>,

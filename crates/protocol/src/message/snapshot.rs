@@ -72,7 +72,7 @@ pub struct SnapshotTerms {
     pub count_max: u32,
     /// The snapshot ends once it has not been renewed for this many microseconds.
     pub idle_max: u64,
-    /// It ends at this age, in microseconds.
+    /// The age at which the snapshot ends, in microseconds.
     pub age_max: u64,
 }
 
@@ -105,9 +105,9 @@ pub enum SnapshotLoss {
     Moved,
     /// The replica needed the memory, the disk space or the place for another snapshot.
     Evicted,
-    /// It was not renewed in time.
+    /// The snapshot was not renewed in time.
     Idle,
-    /// It has reached its highest age.
+    /// The snapshot has reached its maximum age.
     TooOld,
     /// The table has been dropped or truncated.
     TableChanged,

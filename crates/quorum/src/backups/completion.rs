@@ -133,7 +133,8 @@ impl Completion {
         self.tables.get(&key.table) == Some(&storage)
     }
 
-    /// It does not need the transactional entries of the full backup.
+    /// Matches batches with their captured receipts. This pass does not need the transactional entries of the full
+    /// backup.
     pub fn first_pass(&mut self, finding: &Finding) {
         match &finding.0 {
             Found::Batch(batch) => {

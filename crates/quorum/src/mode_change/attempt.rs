@@ -30,14 +30,14 @@ pub(super) fn size_of_entry(at: &EntryPosition, value: &[u8]) -> u64 {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Stage {
-    /// It waits for the replicas to persist the freeze, and then raises the guard.
+    /// The attempt waits for the replicas to persist the freeze, and then raises the guard.
     Claiming,
-    /// It deletes the partitions after this one that earlier attempts have written. Their quorum rows may have been deleted
-    /// and purged since.
+    /// The attempt deletes the partitions after this one that earlier attempts have written. Their quorum rows may have
+    /// been deleted and purged since.
     Wiping(Option<Key>),
-    /// It reads the page at this position next.
+    /// The attempt reads the page at this position next.
     Reading(EntryPosition),
-    /// It has read the whole range.
+    /// The attempt has read the whole range.
     Read,
 }
 

@@ -138,12 +138,12 @@ impl Target {
 #[derive(Debug)]
 enum Phase {
     Idle,
-    /// It reads a page of this range, to choose where the frozen one ends.
+    /// The copier reads a page of this range, to choose where the frozen one ends.
     Probing(Target, Range),
-    /// It stores a step that freezes a range.
+    /// The copier stores a step that freezes a range.
     Freezing(Target),
     Copying(Box<Attempt>),
-    /// It stores a step that ends a freeze.
+    /// The copier stores a step that ends a freeze.
     Ending,
 }
 

@@ -32,7 +32,8 @@ struct Bounds {
 #[derive(Debug, Default)]
 pub struct Routes {
     schema: Option<Arc<Schema>>,
-    /// It has the transactional tables too, because a statement may have been bound before its table's change ended.
+    /// The bounds of each table. Transactional tables are included, because a statement may have been bound before its
+    /// table's change ended.
     tables: FxHashMap<TableId, Bounds>,
 }
 

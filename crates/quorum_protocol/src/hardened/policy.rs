@@ -81,9 +81,10 @@ pub struct Client {
 /// A client's access to one table. Times are in microseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Grant {
-    /// It may read before this time.
+    /// The time before which the client may read.
     pub read_until: u64,
-    /// It may write before this time. The writes that replicas have accepted stay valid afterwards, unless this is zero.
+    /// The time before which the client may write. The writes that replicas have accepted stay valid afterwards, unless
+    /// this is zero.
     pub write_until: u64,
     /// Whether a revocation of its write access is in progress. Requires cluster version 3.
     #[serde(skip)]
@@ -100,11 +101,11 @@ impl Grant {
 /// What the stored writes of a client count for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// They count.
+    /// The writes count.
     Valid,
     /// Each will either be countersigned or become void, so it must not displace a valid write.
     Frozen,
-    /// They count as absent.
+    /// The writes count as absent.
     Void,
 }
 
@@ -187,7 +188,7 @@ pub struct Body {
     /// The change of members that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving: Option<Moving>,
-    /// It is signed after the other fields.
+    /// The part of the policy that needs cluster version 6. It is signed after the other fields.
     #[serde(skip)]
     pub placement: Placement,
 }

@@ -32,7 +32,8 @@ pub(super) async fn run(terminal: &Terminal<'_>, payment: &Payment, h_id: i64) -
 }
 
 impl Booking<'_> {
-    /// It uses 32 stored values. With one more, its work would be metered, and it could not join a bundle.
+    /// The payment of a customer with good credit. It uses 32 stored values. With one more, its work would be metered,
+    /// and it could not join a bundle.
     fn with_good_credit(&self) -> Cql {
         let ks = self.terminal.keyspace;
         let mut cql = self.begin();

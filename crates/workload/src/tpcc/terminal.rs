@@ -13,7 +13,7 @@ use super::schema::Scale;
 /// Why a transaction has no result.
 pub(super) enum Stop {
     Failed(client::Error),
-    /// It has read rows that no consistent database has.
+    /// The transaction has read rows that no consistent database has.
     Violation(String),
 }
 
