@@ -4,6 +4,7 @@ use super::expression::{Scope, Typed};
 use super::label::label;
 use super::part::Usage;
 use super::prepared::Extra;
+use super::select::SelectKind;
 use super::strict::Site;
 use super::{Binder, ColumnSpec, UsedLet};
 use crate::expr::{Builtin, Expr};
@@ -37,8 +38,8 @@ impl<'a> Binder<'a> {
                 aliases.push((&alias.text, item.clone(), spec.ty));
             }
         }
-        let split = self.split(table, &of.select, true)?;
-        let (read, _) = self.read(table, &of.select, &items, true, &split)?;
+        let split = self.split(table, &of.select, SelectKind::Let)?;
+        let (read, _) = self.read(table, &of.select, &items, SelectKind::Let, &split)?;
         let columns = match of.select.selection {
             Selection::All => None,
             Selection::Columns(_) => {

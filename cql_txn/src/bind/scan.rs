@@ -1,6 +1,7 @@
 //! Binds token ranges, full-table scans and ALLOW FILTERING.
 
 use super::names::{Given, GivenValues, Restricted};
+use super::select::SelectKind;
 use super::{Binder, ColumnSpec};
 use crate::template::{FilterUse, PartitionUse, TokenUse};
 use cql_schema::{Build, Storage};
@@ -23,8 +24,8 @@ pub(super) struct Split {
 
 impl Binder<'_> {
     /// Sorts the relations of a SELECT into key restrictions, token bounds and filters.
-    pub(super) fn split(&mut self, table: usize, select: &Select, is_let: bool) -> Result<Split, Error> {
-        if let Some(split) = self.by_unique_index(table, select, is_let)? {
+    pub(super) fn split(&mut self, table: usize, select: &Select, kind: SelectKind) -> Result<Split, Error> {
+        if let Some(split) = self.by_unique_index(table, select, kind)? {
             return Ok(split);
         }
         self.check_relations(&select.relations);
@@ -40,7 +41,8 @@ impl Binder<'_> {
         // An index makes ALLOW FILTERING unnecessary if it serves all that the primary key does not.
         let is_allowed = select.clauses.allow_filtering || self.is_local;
         let may_be_indexed = !self.tables[table].table.indexes.is_empty() && is_keyed.contains(&false);
-        let may_filter = !is_let && (is_scan || names_partitions) && (is_allowed || may_be_indexed);
+        let may_filter =
+            kind == SelectKind::Statement && (is_scan || names_partitions) && (is_allowed || may_be_indexed);
         let mut split = Split { is_scan, keyed: Vec::new(), filters: Vec::new(), indexed: None };
         let mut indexed_columns = BTreeSet::new();
         let mut unindexed = Vec::new();
@@ -70,7 +72,7 @@ impl Binder<'_> {
                     unindexed.push((relation, column));
                 }
                 split.filters.push(filter);
-            } else if names_rows || is_let || self.in_transaction && !names_partitions {
+            } else if names_rows || kind == SelectKind::Let || self.in_transaction && !names_partitions {
                 split.keyed.push(relation.clone());
             } else {
                 return Err(self.needs_filtering(table, relation));

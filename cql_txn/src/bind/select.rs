@@ -17,6 +17,15 @@ use cql_value::{FloatTotal, Type, is_number};
 use protocol::ClusterVersion;
 use std::borrow::Cow;
 
+/// Where a SELECT appears.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SelectKind {
+    /// A SELECT statement, whose rows go to the client.
+    Statement,
+    /// The SELECT of a LET, which names at most one row.
+    Let,
+}
+
 impl Binder<'_> {
     /// Binds a SELECT that returns rows to the client, and returns its result columns.
     pub(super) fn returning_select(&mut self, select: &Select) -> Result<Vec<ColumnSpec>, Error> {
@@ -50,7 +59,7 @@ impl Binder<'_> {
                 (std::mem::take(&mut self.items), specs)
             }
         };
-        let split = self.split(table, select, false)?;
+        let split = self.split(table, select, SelectKind::Statement)?;
         if select.clauses.distinct && !self.is_local {
             self.check_distinct(table, select, &items, split.is_scan)?;
         }
@@ -59,7 +68,7 @@ impl Binder<'_> {
             // found.
             items.push(ItemUse { function: Some(Function::Count), column: None, part: PartUse::Whole, at: select.at });
         }
-        let (read, limit) = self.read(table, select, &items, false, &split)?;
+        let (read, limit) = self.read(table, select, &items, SelectKind::Statement, &split)?;
         self.template.returning = ReturningUse::Rows { read, items, filters: split.filters, limit };
         Ok(specs)
     }
@@ -233,7 +242,7 @@ impl Binder<'_> {
         table: usize,
         select: &Select,
         items: &[ItemUse],
-        is_let: bool,
+        kind: SelectKind,
         split: &Split,
     ) -> Result<(usize, Option<LimitUse>), Error> {
         let restricted = match &split.indexed {
@@ -241,11 +250,11 @@ impl Binder<'_> {
             None if split.is_scan => self.found_partitions(table),
             None => self.restrict(table, &split.keyed, select.at)?,
         };
-        if self.in_transaction && !restricted.is_one_partition && (is_let || select.limit.is_some()) {
+        if self.in_transaction && !restricted.is_one_partition && (kind == SelectKind::Let || select.limit.is_some()) {
             let message = "in a transaction, IN on the partition key cannot be used with LET or LIMIT";
             return Err(Error::invalid(select.at, message));
         }
-        let must_be_one = is_let && !restricted.is_one_row;
+        let must_be_one = kind == SelectKind::Let && !restricted.is_one_row;
         if must_be_one && select.limit.is_none() && !restricted.lacks_only_tie_breaker(self.tables[table].table) {
             let message = "LET must read one row: restrict every primary key column with '=' or add LIMIT 1";
             return Err(Error::invalid(select.at, message));
@@ -258,7 +267,7 @@ impl Binder<'_> {
             Some(term) => Some(self.limit("[per_partition_limit]", term, false)?),
             None => None,
         };
-        if let Some(shape) = self.template.shape.as_mut().filter(|_| !is_let) {
+        if let Some(shape) = self.template.shape.as_mut().filter(|_| kind == SelectKind::Statement) {
             if shape.form.combines() || shape.form.needs_all_rows() || self.is_local {
                 shape.limit = limit.take();
             }

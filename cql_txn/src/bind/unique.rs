@@ -3,6 +3,7 @@
 use super::derived::expr_of;
 use super::names::{Given, GivenValues, Restricted};
 use super::scan::Split;
+use super::select::SelectKind;
 use super::{Binder, UsedTable};
 use crate::expr::Expr;
 use crate::plan::Derived;
@@ -112,9 +113,10 @@ impl<'a> Binder<'a> {
         &mut self,
         table: usize,
         select: &Select,
-        is_let: bool,
+        kind: SelectKind,
     ) -> Result<Option<Split>, Error> {
-        let Some(lookup) = self.lookup(table, &select.relations, is_let) else { return Ok(None) };
+        let needs_one_row = kind == SelectKind::Let;
+        let Some(lookup) = self.lookup(table, &select.relations, needs_one_row) else { return Ok(None) };
         let has_token = select.relations.iter().any(|relation| matches!(relation.test, RelationTest::Token(_)));
         if has_token || select.clauses.nearest.is_some() {
             return Ok(None);
@@ -123,7 +125,7 @@ impl<'a> Binder<'a> {
         self.check_relations(&Vec::from_iter(own.cloned()));
         let mut filters = Vec::new();
         for other in &lookup.others {
-            if is_let {
+            if kind == SelectKind::Let {
                 let message = "in a LET, a lookup by a unique index takes no other restriction; test the row with IF";
                 return Err(Error::invalid(other.column.at, message));
             }
