@@ -48,7 +48,7 @@ impl Prepared {
         if scan.is_none() {
             properties.extend(explainer.partitions());
         }
-        properties.extend(explainer.followers());
+        properties.extend(explainer.views_and_indexes());
         Ok(properties)
     }
 }
@@ -173,7 +173,7 @@ impl Explainer<'_> {
     }
 
     /// The views and indexes of the written tables.
-    fn followers(&self) -> Vec<Property> {
+    fn views_and_indexes(&self) -> Vec<Property> {
         let steps = &self.plan.steps;
         let mut properties = Vec::new();
         for index in BTreeSet::from_iter(steps.writes.iter().map(|write| steps.keys[write.key].table)) {

@@ -55,7 +55,7 @@ struct Recorded {
     text: usize,
     /// Each is 0 if it is unset, or 1 and a nullable value.
     values: Bytes,
-    /// The time and seed that give `now()` and `uuid()` the same values in every run.
+    /// The time and random bytes that give `now()` and `uuid()` the same values in every run.
     moment: Option<(u64, [u8; 16])>,
     digest: Option<[u8; 16]>,
     /// Whether its result may lack the latest writes. It needs cluster version 6.
@@ -163,7 +163,7 @@ impl Recorded {
         }
         let mut used = Partitions::of(&plan, 0..plan.steps.keys.len());
         let mut written = Partitions::of(&plan, plan.steps.writes.iter().map(|write| write.key));
-        for (view, is_unique) in program.work.followers.views() {
+        for (view, is_unique) in program.work.views_and_images.views() {
             written.0.insert((view, Vec::new()));
             used.0.extend(is_unique.then(|| (view, Vec::new())));
         }
@@ -177,7 +177,7 @@ fn join(parts: impl Iterator<Item = Program>) -> Program {
     for Program { work, warnings, .. } in parts {
         all_warnings.extend(Warnings(warnings));
         all.work.steps.extend(work.steps);
-        all.work.followers.extend(&work.followers);
+        all.work.views_and_images.extend(&work.views_and_images);
         all.work.is_selective |= work.is_selective;
         all.work.commits |= work.commits;
         all.work.is_captured |= work.is_captured;

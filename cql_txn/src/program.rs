@@ -2,9 +2,9 @@
 //!
 //! Accord needs the keys of a transaction in advance. A program therefore declares a *footprint*, which is a guess of
 //! its partitions and of the rows that it reads in them. Replicas return copies of those rows. The execution runs
-//! the program's steps in order on that *image*, and maintains the views of each table that a step writes. If it needs
-//! anything outside the footprint, it *misses*: it writes nothing and returns the footprint that it needed. All of that
-//! is deterministic, so recovery agrees.
+//! the program's steps in order on that *working set*, and maintains the views of each table that a step writes. If it
+//! needs anything outside the footprint, it *misses*: it writes nothing and returns the footprint that it needed. All
+//! of that is deterministic, so recovery agrees.
 //!
 //! A [`Guesser`] finds the footprint by running the program on the rows that it has read so far. Keys from references,
 //! views, unique indexes, row images and interactive transactions all run this way.
@@ -22,9 +22,7 @@ pub mod contention;
 mod driver;
 mod duplicates;
 mod fetch;
-mod followers;
 mod guesser;
-mod image;
 mod maintain;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;
@@ -32,6 +30,8 @@ mod pairs;
 mod run;
 mod unique;
 mod view_row;
+mod views_and_images;
+mod working_set;
 
 pub use builder::{Awaited, BuildTask, Builder, TaskResult};
 pub use claimant::Interactive;
@@ -39,12 +39,12 @@ pub(crate) use column_filter::{ColumnFilter, ColumnTest};
 pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
 pub use duplicates::{duplicates_in, read_duplicates};
 pub(crate) use fetch::{read_after, reader};
-pub(crate) use followers::{KeyFilter, ViewsAndImages};
 pub use guesser::{Guesser, Verdict};
-pub(crate) use image::Image;
 pub use pairs::{Mismatch, Pairs};
 pub(crate) use run::{digest_of, execute};
 pub(crate) use unique::IndexKey;
+pub(crate) use views_and_images::{KeyFilter, ViewsAndImages};
+pub(crate) use working_set::WorkingSet;
 
 use crate::once::Once;
 use crate::plan::{Derived, Plan, PlanKey};
@@ -93,7 +93,7 @@ struct Head<Fetches = (Key, Vec<Fetch>)> {
 pub(crate) struct Work {
     /// Without any, the program returns the data that it has fetched.
     pub(crate) steps: Vec<Step>,
-    pub(crate) followers: ViewsAndImages,
+    pub(crate) views_and_images: ViewsAndImages,
     /// If not, only its own later steps see its writes.
     pub(crate) commits: bool,
     /// Whether its result is that of its last step. Otherwise it has only the warnings of the steps without a digest.
@@ -114,7 +114,7 @@ pub(crate) enum Step {
     Statement(Statement),
     /// A transaction of the batch log with these keys. Its replicas read for it as they would without the program.
     Native(Vec<Key>),
-    /// Copies these rows of a base table into its followers.
+    /// Copies these rows of a base table into its views.
     Fill(Vec<(Key, fetch::Rows)>),
     /// Copies a [`fetch::Piece`] of the row with this name into its view. It needs cluster version 5.
     FillPiece(Key, Bytes, CellPosition),
@@ -149,12 +149,12 @@ impl Work {
 }
 
 impl Program {
-    pub(crate) fn of(statement: Statement, kind: TxnKind, followers: ViewsAndImages) -> Self {
+    pub(crate) fn of(statement: Statement, kind: TxnKind, views_and_images: ViewsAndImages) -> Self {
         let is_captured = statement.plan.version & crate::PLAN_CAPTURED != 0;
         let steps = vec![Step::Statement(statement)];
         let work = Work {
             steps,
-            followers,
+            views_and_images,
             commits: kind == TxnKind::Write,
             returns_last: true,
             is_captured,
@@ -167,13 +167,13 @@ impl Program {
     /// The program that runs a write which was not bound for Accord, such as a part of a logged batch. `None` if none of
     /// its tables is followed, so that it runs as it is.
     pub fn around(keys: &[Key], body: &Blob, schema: &Schema) -> Result<Option<Self>, Error> {
-        let followers = ViewsAndImages::of_ids(schema, &keys.iter().map(|key| key.table).collect())?;
-        if !CqlSemantics.evades_views(body, keys, &|table| followers.of_table(table).map(|_| 0)) {
+        let views_and_images = ViewsAndImages::of_ids(schema, &keys.iter().map(|key| key.table).collect())?;
+        if !CqlSemantics.evades_views(body, keys, &|table| views_and_images.of_table(table).map(|_| 0)) {
             return Ok(None);
         }
         let work = Work {
             steps: vec![Step::Native(keys.to_vec())],
-            followers,
+            views_and_images,
             commits: true,
             returns_last: true,
             ..Work::default()
@@ -220,7 +220,11 @@ impl Program {
         paranoid!(keys.is_sorted(), "replicas search the keys");
         let fetches = footprint.iter().filter(|(_, fetches)| !fetches.is_empty());
         let head = Head {
-            generations: if self.work.commits { self.work.followers.generations().collect() } else { Vec::new() },
+            generations: if self.work.commits {
+                self.work.views_and_images.generations().collect()
+            } else {
+                Vec::new()
+            },
             once: self.once,
             native: self.native.clone(),
             fetches: Vec::from_iter(fetches),

@@ -435,8 +435,8 @@ impl Path {
 
     /// Whether its transactions find some of their keys or rows only when they execute.
     pub(super) fn runs_programs(&self) -> bool {
-        let has_followers = self.table == Table::Imaged || self.has_views();
-        has_followers || self.is_interactive || self.wraps.contains(&Wrap::References)
+        let has_views_or_images = self.table == Table::Imaged || self.has_views();
+        has_views_or_images || self.is_interactive || self.wraps.contains(&Wrap::References)
     }
 
     /// Whether it runs the case with this number.

@@ -1,9 +1,9 @@
 //! Runs one case along one path.
 
 mod by_unique_value;
-mod followers;
 mod interactive;
 mod snapshots;
+mod views_and_indexes;
 
 use super::cluster::{Cluster, NODES, ORDERED_NODE, Reply, Request, UNBUNDLED_NODE};
 use super::coverage::{Fact, Proof};
@@ -138,7 +138,7 @@ impl<'a> Run<'a> {
             }
         }
         if phase == Phase::Final && self.obstacle.is_none() {
-            self.obstacle = self.check_followers(cluster).await.err();
+            self.obstacle = self.check_views_and_indexes(cluster).await.err();
             self.check_companions(cluster).await;
         }
     }

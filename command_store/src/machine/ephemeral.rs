@@ -259,7 +259,7 @@ impl<H: Hooks> CommandStore<H> {
         }
     }
 
-    /// Forgets a read whose query the host has dropped, so that a resent request starts a new one.
+    /// Removes a read whose query the host has dropped, so that a resent request starts a new one.
     pub fn on_query_dropped(&mut self, id: ReadId) {
         if self.ephemeral_reads.reads.get(&id.txn_id).is_some_and(|read| read.serial == id.serial) {
             self.ephemeral_reads.take(id.txn_id);

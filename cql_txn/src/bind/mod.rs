@@ -84,8 +84,8 @@ pub fn prepare_at(
     binder.refuse_late_overflow()?;
     let checks = check::of_writes(&binder.tables)?;
     let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
-    let followers = ViewsAndImages::of(schema, written)?;
-    let prepared = binder.finish(result, checks).with_followers(followers, version);
+    let views_and_images = ViewsAndImages::of(schema, written)?;
+    let prepared = binder.finish(result, checks).with_views_and_images(views_and_images, version);
     if matches!(&statement.kind, StatementKind::Select(select) if select.clauses.snapshot) {
         snapshot::check_tables(prepared.template())?;
     }

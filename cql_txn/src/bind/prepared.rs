@@ -82,7 +82,7 @@ pub struct Prepared {
     /// The USING TIMESTAMP of a statement that drops columns.
     drop_time: Option<i64>,
     /// Those of the tables that it writes.
-    followers: ViewsAndImages,
+    views_and_images: ViewsAndImages,
     /// Whether it runs as a [`Program`].
     is_program: bool,
     /// The cluster version for which a read or write was prepared.
@@ -202,7 +202,7 @@ impl Prepared {
             extras,
             type_bytes: 0,
             drop_time: None,
-            followers: ViewsAndImages::default(),
+            views_and_images: ViewsAndImages::default(),
             is_program: false,
             version: ClusterVersion::V1,
         }
@@ -503,14 +503,14 @@ impl Prepared {
     pub(crate) fn program(&self, bound: &Bound, derived: Vec<crate::plan::Derived>) -> Program {
         let groups = self.template.tables.iter().map(|table| table.group).collect();
         let statement = Statement { plan: bound.body.clone(), groups, derived, digest: None };
-        Program::of(statement, bound.kind, self.followers.clone())
+        Program::of(statement, bound.kind, self.views_and_images.clone())
     }
 
     /// The batch log runs the part of a batch that Accord serves; see [`Program::around`].
-    pub(super) fn with_followers(self, followers: ViewsAndImages, version: ClusterVersion) -> Self {
+    pub(super) fn with_views_and_images(self, views_and_images: ViewsAndImages, version: ClusterVersion) -> Self {
         let is_program =
-            self.storage() == Storage::Accord && (!followers.is_empty() || !self.template.derived.is_empty());
-        Self { followers, is_program, version, ..self }
+            self.storage() == Storage::Accord && (!views_and_images.is_empty() || !self.template.derived.is_empty());
+        Self { views_and_images, is_program, version, ..self }
     }
 
     pub(crate) fn version(&self) -> ClusterVersion {

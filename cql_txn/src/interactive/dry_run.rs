@@ -86,7 +86,7 @@ pub(super) fn check_times(parts: &[Part]) -> Result<(), Error> {
 /// The permissions for a dry run of `program`, besides those of its statements: SELECT on each table whose rows can make
 /// it fail or warn. A role could otherwise find a value by trying `-=` against a CHECK, or by inserting duplicates.
 pub fn needs_of_dry_run(program: &Program, schema: &Schema) -> Vec<Need> {
-    let unique_indexes = program.work.followers.views().filter(|(_, is_unique)| *is_unique);
+    let unique_indexes = program.work.views_and_images.views().filter(|(_, is_unique)| *is_unique);
     let mut read = BTreeSet::from_iter(unique_indexes.map(|(index, _)| index));
     for plan in program.work.statements().filter_map(Statement::decode) {
         let of_rows = plan.steps.reads.iter().filter(|read| read.mode != ReadMode::Retained);

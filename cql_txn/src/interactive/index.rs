@@ -99,11 +99,11 @@ fn records_of(program: &Program) -> Option<BTreeMap<Rows, u8>> {
             WriteKind::DeletePartition | WriteKind::DeleteFound(_) => &[],
         };
         add(rows_in(&plan, write.key, row), USED | WRITTEN);
-        for (index, entry) in program.work.followers.claims(&plan, write) {
+        for (index, entry) in program.work.views_and_images.claims(&plan, write) {
             add(rows_of(index, &entry, &[]), CLAIMED);
         }
     }
-    for (view, _) in program.work.followers.views() {
+    for (view, _) in program.work.views_and_images.views() {
         add([view.0, ANY, ANY], WRITTEN);
     }
     if records.len() > RECORDS_MAX {

@@ -65,7 +65,7 @@ enum Stage {
     Announced,
     Copying,
     Fencing(Fence),
-    /// The table is a base without followers.
+    /// The table is a base without views or row images.
     Releasing,
     /// Release 0.4.0 has stored values in the reason of a failure.
     Redacting,

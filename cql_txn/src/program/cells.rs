@@ -1,6 +1,6 @@
 //! The columns of a base row that its views need, and the cells of a view's row that a write changes.
 
-use super::followers::{Base, View};
+use super::views_and_images::{Base, View};
 use crate::row::{CellWrite, Depth, RowWrite, Selection};
 use std::collections::BTreeMap;
 

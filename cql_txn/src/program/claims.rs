@@ -1,7 +1,7 @@
 //! Finds the unique values that a write may give to its row, without reading that row.
 
-use super::followers::{Base, View, ViewsAndImages};
 use super::view_row::BaseRow;
+use super::views_and_images::{Base, View, ViewsAndImages};
 use crate::plan::{ColumnRef, Op, Plan, PlanWrite, Returning, Test, Value, WriteKind};
 use crate::row::{CellWrite, RowWrite};
 use protocol::{Bytes, Key, TableId};

@@ -507,7 +507,7 @@ impl Claims {
         *first_since = is_first.then(|| first_since.unwrap_or(self.now));
         let awaited = awaited.without(consents);
         // A program that starts too early keeps its claim for the next guess. A transaction loses it, so one that has
-        // lost often is more patient.
+        // lost often waits longer.
         let timeout = if owner.is_transaction() && own.claim.hold > HOLD_MIN && !awaited.is_empty() {
             Micros(own.claim.hold.min(LONG_HOLD).0 / 2) + self.distance
         } else if awaited.without(&self.silent).is_empty() {

@@ -249,7 +249,7 @@ fn read(
     Some(out)
 }
 
-/// See [`Semantics::read_after`]. The execution applies the write to its image, so any write will do.
+/// See [`Semantics::read_after`]. The execution applies the write to its working set, so any write will do.
 pub(crate) fn read_after(body: &Blob, key: &Key, data: &[u8], write: &[u8]) -> Option<Vec<u8>> {
     if body.kind != BodyKind::Program.tag() || key.table == REQUESTS_TABLE {
         return None;

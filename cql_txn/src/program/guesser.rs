@@ -5,8 +5,8 @@
 use super::Program;
 use super::contention::{Admission, KeySet};
 use super::fetch::{Fetch, Footprint};
-use super::image::Image;
 use super::run::Run;
+use super::working_set::WorkingSet;
 use crate::plan::{Plan, PlanWrite};
 use crate::{Bound, Outcome, result};
 use cql_schema::{Pause, Schema};
@@ -51,7 +51,7 @@ pub struct Guesser {
     program: Program,
     keys_max: usize,
     schema_version: u64,
-    /// See [`Image::prefetches_all_rows`].
+    /// See [`WorkingSet::prefetches_all_rows`].
     prefetches_all_rows: bool,
     /// See [`Program::bind`].
     may_share: bool,
@@ -85,12 +85,12 @@ pub(super) fn scouted(footprint: Footprint, result: &Blob) -> Result<Vec<Scouted
     }
 }
 
-pub(super) fn image_of(scouted: &[Scouted], prefetches_all_rows: bool) -> Result<Image, Error> {
-    let mut image = Image::for_guess(prefetches_all_rows);
+pub(super) fn working_set_of(scouted: &[Scouted], prefetches_all_rows: bool) -> Result<WorkingSet, Error> {
+    let mut working_set = WorkingSet::for_guess(prefetches_all_rows);
     for (key, fetches, data) in scouted {
-        image.load(key, Some(fetches), data).ok_or_else(super::damaged)?;
+        working_set.load(key, Some(fetches), data).ok_or_else(super::damaged)?;
     }
-    Ok(image)
+    Ok(working_set)
 }
 
 /// Whether other members of a bundle may have the key of `write`. They take each written value for live, and they have
@@ -109,10 +109,10 @@ fn join(into: &mut Footprint, other: Footprint) {
 
 impl Program {
     /// Runs the program for its footprint. A guess has no result, and its steps cannot fail.
-    pub(super) fn guess(&self, image: Image) -> Image {
-        let mut run = Run::new(&self.work, self.native.as_ref(), image);
+    pub(super) fn guess(&self, working_set: WorkingSet) -> WorkingSet {
+        let mut run = Run::new(&self.work, self.native.as_ref(), working_set);
         drop(run.steps());
-        run.image
+        run.working_set
     }
 
     /// The read that returns the data of `footprint`.
@@ -128,7 +128,7 @@ impl Guesser {
         let mut may_share = program.native.is_none();
         for plan in program.work.statements().filter_map(super::Statement::decode) {
             program.uses += 1 + plan.steps.uses();
-            prefetches_all_rows |= program.work.followers.need_scouting(&plan);
+            prefetches_all_rows |= program.work.views_and_images.need_scouting(&plan);
             may_share &= plan.steps.writes.iter().all(|write| can_share(&plan, write));
         }
         let needed = Footprint::new();
@@ -156,14 +156,14 @@ impl Guesser {
             return Ok(false);
         }
         self.schema_version = schema.version;
-        let old = self.program.work.followers.clone();
-        self.program.work.followers.renew(schema)?;
+        let old = self.program.work.views_and_images.clone();
+        self.program.work.views_and_images.renew(schema)?;
         let work = &mut self.program.work;
-        let is_written = |id| work.followers.generations().any(|(table, _)| table == id);
+        let is_written = |id| work.views_and_images.generations().any(|(table, _)| table == id);
         let gains_feed =
             !work.is_captured && schema.tables().any(|(_, table)| is_written(table.id) && schema.captures(table));
         work.is_captured |= gains_feed;
-        let has_changed = gains_feed || old != work.followers;
+        let has_changed = gains_feed || old != work.views_and_images;
         if has_changed {
             // It may have keys of a dropped view.
             self.needed.clear();
@@ -175,7 +175,7 @@ impl Guesser {
 
     /// Present while it has no next transaction, until it [follows](Self::follow) a newer schema.
     pub fn pause(&self) -> Option<Pause> {
-        self.program.work.followers.pause()
+        self.program.work.views_and_images.pause()
     }
 
     /// The size of the rows that it holds.
@@ -202,12 +202,12 @@ impl Guesser {
 
     /// Whether other transactions can change its footprint.
     pub(super) fn may_miss(&self) -> bool {
-        self.is_scouting() || !self.program.work.followers.is_empty()
+        self.is_scouting() || !self.program.work.views_and_images.is_empty()
     }
 
     /// The partitions that it reads whatever their rows are.
     pub(super) fn first_keys(&self) -> Result<KeySet, Error> {
-        Ok(KeySet::of(self.program.guess(image_of(&[], true)?).take_decisive().keys()))
+        Ok(KeySet::of(self.program.guess(working_set_of(&[], true)?).take_decisive().keys()))
     }
 
     /// The partitions that its missed attempts have read, or should have.
@@ -253,17 +253,17 @@ impl Guesser {
 
     /// Guesses each member of the claim group after the writes of those before it. Returns what must be scouted first.
     fn guess_claim_group(&mut self) -> Result<Option<Footprint>, Error> {
-        let mut image = image_of(&self.scouted, true)?;
+        let mut working_set = working_set_of(&self.scouted, true)?;
         let mut lacking = Footprint::new();
         let mut footprints = Vec::new();
         for member in &self.claim_group {
-            let mut run = Run::new(&member.work, None, image);
+            let mut run = Run::new(&member.work, None, working_set);
             for step in &member.work.steps {
                 drop(run.step(step, true));
             }
-            image = run.image;
-            join(&mut lacking, image.take_decisive());
-            footprints.push(image.take_footprint());
+            working_set = run.working_set;
+            join(&mut lacking, working_set.take_decisive());
+            footprints.push(working_set.take_footprint());
         }
         if lacking.is_empty() {
             self.claim_group.clear();
@@ -300,13 +300,14 @@ impl Guesser {
         let mut footprint = if let Some(given) = self.given.take() {
             given
         } else {
-            let mut image = self.program.guess(image_of(&self.scouted, self.prefetches_all_rows || self.misses > 0)?);
-            let lacking = image.take_decisive();
+            let mut working_set =
+                self.program.guess(working_set_of(&self.scouted, self.prefetches_all_rows || self.misses > 0)?);
+            let lacking = working_set.take_decisive();
             if !lacking.is_empty() && self.may_scout() {
                 self.check_keys(&lacking)?;
                 return Ok(self.scout(lacking));
             }
-            let mut footprint = image.into_footprint();
+            let mut footprint = working_set.into_footprint();
             if footprint.len() + self.needed.keys().filter(|key| !footprint.contains_key(*key)).count() < self.keys_max
             {
                 join(&mut footprint, self.needed.clone());
@@ -337,7 +338,7 @@ impl Guesser {
     }
 
     fn with_advice(&self, error: Error) -> Error {
-        if self.program.work.followers.is_empty() {
+        if self.program.work.views_and_images.is_empty() {
             return error;
         }
         Error { message: format!("{}; {ADVICE}", error.message), ..error }
@@ -346,7 +347,7 @@ impl Guesser {
     /// Starts again as an abridged program. Returns false if that cannot make it smaller.
     fn abridge(&mut self) -> bool {
         let work = &mut self.program.work;
-        if work.is_abridged || !work.is_selective || !work.followers.may_abridge() {
+        if work.is_abridged || !work.is_selective || !work.views_and_images.may_abridge() {
             return false;
         }
         work.is_abridged = true;
@@ -371,7 +372,9 @@ impl Guesser {
             if self.abridge() {
                 return Ok(Verdict::Again(Micros(0)));
             }
-            if self.program.native.is_none() && self.program.work.followers.views().any(|(_, is_unique)| !is_unique) {
+            if self.program.native.is_none()
+                && self.program.work.views_and_images.views().any(|(_, is_unique)| !is_unique)
+            {
                 return Err(Error { message: format!("{}; {COPY_ADVICE}", error.message), ..error });
             }
         }

@@ -1,12 +1,12 @@
-//! Applies the writes of one step to the image, and changes the views and unique indexes to match.
+//! Applies the writes of one step to the working set, and changes the views and unique indexes to match.
 
 mod abridged;
 mod selective;
 
 use super::fetch::{Fetch, Rows};
-use super::followers::{Base, View, ViewsAndImages};
-use super::image::Image;
 use super::view_row::{BaseRow, ViewRow};
+use super::views_and_images::{Base, View, ViewsAndImages};
+use super::working_set::WorkingSet;
 use super::{Statement, unique};
 use crate::row::image::{deleted_spans, written_columns};
 use crate::row::{RowWrite, Write, clustering_of};
@@ -21,8 +21,8 @@ const LISTED_MAX: usize = 5;
 
 /// The changes of one step to the views.
 pub(super) struct Maintenance<'m> {
-    followers: &'m ViewsAndImages,
-    image: &'m mut Image,
+    views_and_images: &'m ViewsAndImages,
+    working_set: &'m mut WorkingSet,
     /// Whether a later step may read what this one writes.
     is_read_later: bool,
     /// Whether nothing uses the rows of the views, because the step is the last of a guess.
@@ -36,10 +36,14 @@ pub(super) struct Maintenance<'m> {
 }
 
 impl<'m> Maintenance<'m> {
-    pub(super) fn new(followers: &'m ViewsAndImages, image: &'m mut Image, is_read_later: bool) -> Self {
+    pub(super) fn new(
+        views_and_images: &'m ViewsAndImages,
+        working_set: &'m mut WorkingSet,
+        is_read_later: bool,
+    ) -> Self {
         Self {
-            followers,
-            image,
+            views_and_images,
+            working_set,
             is_read_later,
             needs_only_keys: false,
             changes: BTreeMap::new(),
@@ -50,21 +54,21 @@ impl<'m> Maintenance<'m> {
 
     /// Applies the writes of a statement.
     pub(super) fn apply(mut self, writes: Vec<(Key, Bytes)>, statement: Option<&Statement>) -> Result<(), Failure> {
-        self.needs_only_keys = self.image.is_guess && self.image.is_selective && !self.is_read_later;
+        self.needs_only_keys = self.working_set.is_guess && self.working_set.is_selective && !self.is_read_later;
         for (key, write) in writes {
-            match self.followers.of_table(key.table).filter(|base| base.has_images || !base.views.is_empty()) {
-                Some(base) if self.image.is_selective => self.write_cells(base, &key, write)?,
+            match self.views_and_images.of_table(key.table).filter(|base| base.has_images || !base.views.is_empty()) {
+                Some(base) if self.working_set.is_selective => self.write_cells(base, &key, write)?,
                 Some(base) => self.write_whole_rows(base, &key, write)?,
                 None => self.write(&key, write)?,
             }
         }
-        if self.image.is_selective {
+        if self.working_set.is_selective {
             self.remove_orphans()?;
         }
-        let followers = self.followers;
-        let statement = statement.filter(|_| self.image.is_selective);
+        let views_and_images = self.views_and_images;
+        let statement = statement.filter(|_| self.working_set.is_selective);
         let Some((index, key)) = self.finish()?.into_iter().next() else { return Ok(()) };
-        let base = followers.base_of(index).map(|(id, _)| id);
+        let base = views_and_images.base_of(index).map(|(id, _)| id);
         Err(unique::duplicate(index, &key, base.zip(statement)).into())
     }
 
@@ -72,15 +76,17 @@ impl<'m> Maintenance<'m> {
     pub(super) fn fill(mut self, rows: &[(Key, Rows)]) -> Result<u64, Failure> {
         let mut count = 0;
         for (key, rows) in rows {
-            let Some(base) = self.followers.of_table(key.table) else { continue };
-            for name in self.image.need_rows(key, &rows.span(), &base.filling()).0 {
-                let Some(row) = BaseRow::of(base, key, self.image.row(key, &name)?, self.image.is_selective)? else {
+            let Some(base) = self.views_and_images.of_table(key.table) else { continue };
+            for name in self.working_set.need_rows(key, &rows.span(), &base.filling()).0 {
+                let Some(row) =
+                    BaseRow::of(base, key, self.working_set.row(key, &name)?, self.working_set.is_selective)?
+                else {
                     continue;
                 };
                 count += u64::from(row.exists());
                 for view in &base.views {
                     // If the key has changed since the guess, the writer has added the row. So no build waits for a hot row.
-                    if let Some(new) = row.in_view(view)?.filter(|(key, _)| self.image.is_declared(key)) {
+                    if let Some(new) = row.in_view(view)?.filter(|(key, _)| self.working_set.is_declared(key)) {
                         self.add(view, new)?;
                     }
                 }
@@ -95,22 +101,25 @@ impl<'m> Maintenance<'m> {
     }
 
     fn write(&mut self, key: &Key, write: Bytes) -> Result<(), Failure> {
-        let entries = if self.is_read_later { self.image.entries(key, &write)? } else { Vec::new() };
-        self.image.write(key, write, entries)
+        let entries = if self.is_read_later { self.working_set.entries(key, &write)? } else { Vec::new() };
+        self.working_set.write(key, write, entries)
     }
 
     /// The names of the rows whose change by `entries` concerns a follower, each with whether it was fetched.
     fn affected(&mut self, base: &Base, key: &Key, entries: &[Entry]) -> Option<BTreeMap<Bytes, bool>> {
-        let selection = self.image.deciding(key.table);
+        let selection = self.working_set.deciding(key.table);
         let mut names = BTreeMap::new();
         for (name, value) in entries {
             if **name == *HEADER {
                 for span in deleted_spans(value)? {
-                    let (found, is_fetched) = self.image.need_rows(key, &span, &selection);
+                    let (found, is_fetched) = self.working_set.need_rows(key, &span, &selection);
                     names.extend(found.into_iter().map(|name| (name, is_fetched)));
                 }
             } else if base.needs_row(clustering_of(name)?, written_columns(value).as_deref()) {
-                names.insert(name.clone(), self.image.need_row(key, name, &selection, self.image.prefetches_all_rows));
+                names.insert(
+                    name.clone(),
+                    self.working_set.need_row(key, name, &selection, self.working_set.prefetches_all_rows),
+                );
             }
         }
         Some(names)
@@ -118,19 +127,19 @@ impl<'m> Maintenance<'m> {
 
     /// A program of cluster version 4 replaces each row of a view that changes.
     fn write_whole_rows(&mut self, base: &'m Base, key: &Key, write: Bytes) -> Result<(), Failure> {
-        let entries = self.image.entries(key, &write)?;
+        let entries = self.working_set.entries(key, &write)?;
         let names = self.affected(base, key, &entries).ok_or_else(super::damaged)?;
-        let before = names.keys().map(|name| self.image.row(key, name)).collect::<Result<Vec<_>, _>>()?;
-        self.image.write(key, write, entries)?;
+        let before = names.keys().map(|name| self.working_set.row(key, name)).collect::<Result<Vec<_>, _>>()?;
+        self.working_set.write(key, write, entries)?;
         for (name, before) in names.keys().zip(before) {
             if base.has_images {
-                self.image.keep_before(key, name, &before);
+                self.working_set.keep_before(key, name, &before);
             }
             if base.views.is_empty() {
                 continue;
             }
             let before = BaseRow::of(base, key, before, false)?;
-            let after = BaseRow::of(base, key, self.image.row(key, name)?, false)?;
+            let after = BaseRow::of(base, key, self.working_set.row(key, name)?, false)?;
             for view in &base.views {
                 let (old, new) = rows_in(view, before.as_ref(), after.as_ref())?;
                 self.replace(view, old, new)?;
@@ -160,13 +169,13 @@ impl<'m> Maintenance<'m> {
         if let Some(changed) = self.changes.get(key).and_then(|rows| rows.values().next()) {
             return Ok(differs(changed));
         }
-        self.image.need(key, Fetch::Row(Bytes::copy_of(SOLE_ENTRY)), false);
-        Ok(differs(&self.image.row(key, SOLE_ENTRY)?))
+        self.working_set.need(key, Fetch::Row(Bytes::copy_of(SOLE_ENTRY)), false);
+        Ok(differs(&self.working_set.row(key, SOLE_ENTRY)?))
     }
 
     fn remove(&mut self, view: &View, old: ViewRow) -> Result<(), Failure> {
         if self.needs_only_keys && !view.is_unique {
-            self.image.declare(&old.0, None);
+            self.working_set.declare(&old.0, None);
             return Ok(());
         }
         // During a build two rows may have the value, and the entry may be that of the other.
@@ -185,7 +194,7 @@ impl<'m> Maintenance<'m> {
     fn add(&mut self, view: &'m View, new: ViewRow) -> Result<(), Failure> {
         protocol::invariant!(new.0.table == view.id && !new.1.delete, "an addition only adds to its own view");
         if self.needs_only_keys && !view.is_unique {
-            self.image.declare(&new.0, None);
+            self.working_set.declare(&new.0, None);
             return Ok(());
         }
         let cells = new.1.cells.iter().map(|cell| size_of::<u64>() + cell.value.as_ref().map_or(0, Vec::len));

@@ -3,7 +3,7 @@
 
 use super::fetch::Fetch;
 use super::run::Run;
-use super::{Head, Image, Step, Work, decode, encode, open};
+use super::{Head, Step, Work, WorkingSet, decode, encode, open};
 use crate::row::{RowWrite, clustering_of};
 use crate::semantics::mutants::relax;
 use crate::{CqlSemantics, MutantSemantics, REQUESTS_TABLE, result};
@@ -22,16 +22,16 @@ pub(crate) fn execute(mutant: Mutant, body: &Blob, at: Timestamp, data: &[(Key, 
     let has_missed = result::missed_footprint(&right.result).is_some();
     let is_fill = matches!(work.steps[..], [Step::Fill(_)]);
     match mutant {
-        Mutant::WrongGuessApplied if has_missed => run_unchecked(&work, image_of(&head, at, data)?, data),
+        Mutant::WrongGuessApplied if has_missed => run_unchecked(&work, working_set_of(&head, at, data)?, data),
         Mutant::MissUsesRequestId if has_missed => {
             let (key, _) = data.iter().find(|(key, _)| key.table == REQUESTS_TABLE)?;
             right.writes.push((key.clone(), head.once?.write(at, &result::void(&[]))));
             Some(right)
         }
         Mutant::ViewKeepsOldRow if !is_fill => {
-            work.followers.set_only_removes(true);
+            work.views_and_images.set_only_removes(true);
             let mut removals = execute(&work, data).writes;
-            removals.retain(|(key, _)| work.followers.views().any(|view| view == (key.table, false)));
+            removals.retain(|(key, _)| work.views_and_images.views().any(|view| view == (key.table, false)));
             right.writes.retain(|write| !removals.contains(write));
             Some(right)
         }
@@ -56,37 +56,37 @@ pub(crate) fn execute(mutant: Mutant, body: &Blob, at: Timestamp, data: &[(Key, 
             Some(execute(&work, data))
         }
         Mutant::ImageLacksOldRow if !right.writes.is_empty() && head.once.is_none() => {
-            let mut image = image_of(&head, at, data)?;
+            let mut working_set = working_set_of(&head, at, data)?;
             for (key, fetches) in &head.fetches {
-                let has_images = work.followers.of_table(key.table).is_some_and(|base| base.has_images);
+                let has_images = work.views_and_images.of_table(key.table).is_some_and(|base| base.has_images);
                 if let Some(Fetch::Row(name)) = fetches.first().filter(|_| has_images) {
                     let clustering = Bytes::copy_of(clustering_of(name)?);
-                    image.keep_before(key, name, &RowWrite { clustering, ..RowWrite::default() });
+                    working_set.keep_before(key, name, &RowWrite { clustering, ..RowWrite::default() });
                 }
             }
-            run_unchecked(&work, image, data)
+            run_unchecked(&work, working_set, data)
         }
         Mutant::BuildSkipsAnnouncement => {
-            work.followers.set_only_removes(false);
+            work.views_and_images.set_only_removes(false);
             Some(execute(&work, data))
         }
         _ => None,
     }
 }
 
-fn image_of(head: &Head, at: Timestamp, data: &[(Key, Bytes)]) -> Option<Image> {
-    let mut image = Image::new(at);
+fn working_set_of(head: &Head, at: Timestamp, data: &[(Key, Bytes)]) -> Option<WorkingSet> {
+    let mut working_set = WorkingSet::new(at);
     for (key, data) in data {
-        image.load(key, head.fetches_of(key), data)?;
+        working_set.load(key, head.fetches_of(key), data)?;
     }
-    Some(image)
+    Some(working_set)
 }
 
 /// Runs the steps without regard to misses, and keeps the writes to the keys of the transaction.
-fn run_unchecked(work: &Work, image: Image, data: &[(Key, Bytes)]) -> Option<Execution> {
-    let mut run = Run::new(work, None, image);
+fn run_unchecked(work: &Work, working_set: WorkingSet, data: &[(Key, Bytes)]) -> Option<Execution> {
+    let mut run = Run::new(work, None, working_set);
     let result = run.steps().ok()?;
-    let mut writes = run.image.into_writes(work.is_captured).ok()?;
+    let mut writes = run.working_set.into_writes(work.is_captured).ok()?;
     writes.retain(|(key, _)| data.iter().any(|(declared, _)| declared == key));
     Some(Execution { writes, result })
 }
@@ -94,7 +94,9 @@ fn run_unchecked(work: &Work, image: Image, data: &[(Key, Bytes)]) -> Option<Exe
 /// `data` as it would be if all unique indexes were empty.
 fn without_entries(body: &Blob, work: &Work, at: Timestamp, data: &[(Key, Bytes)]) -> Vec<(Key, Bytes)> {
     let mut data = data.to_vec();
-    for (key, read) in data.iter_mut().filter(|(key, _)| work.followers.views().any(|view| view == (key.table, true))) {
+    for (key, read) in
+        data.iter_mut().filter(|(key, _)| work.views_and_images.views().any(|view| view == (key.table, true)))
+    {
         *read = CqlSemantics.read(body, key, &mut &MemoryPartition::default(), at).into();
     }
     data

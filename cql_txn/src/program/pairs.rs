@@ -4,10 +4,10 @@
 //! part. If a row has another counterpart by then, a writer has just derived that one, and the row is passed over.
 
 use super::fetch::{Fetch, Footprint};
-use super::followers::{Base, View};
-use super::guesser::{image_of, scouted};
-use super::image::Image;
+use super::guesser::{scouted, working_set_of};
 use super::view_row::{BaseRow, ViewRow};
+use super::views_and_images::{Base, View};
+use super::working_set::WorkingSet;
 use super::{Program, ViewsAndImages, damaged};
 use crate::Bound;
 use crate::row::{CellWrite, Depth, RowWrite, Selection, name_of};
@@ -52,8 +52,8 @@ impl Pairs {
     pub fn new(schema: &Schema, keyspace: &Keyspace, view: &Table, rows: Vec<EntryPosition>) -> Result<Self, Error> {
         let unknown = || Error::server("the schema does not link the view to a base table");
         let table = view.view().and_then(|view| keyspace.tables.get(view.base)).ok_or_else(unknown)?;
-        let followers = ViewsAndImages::of(schema, [(keyspace, table)].into_iter())?;
-        let base = followers.of_table(table.id).ok_or_else(unknown)?.clone();
+        let views_and_images = ViewsAndImages::of(schema, [(keyspace, table)].into_iter())?;
+        let base = views_and_images.of_table(table.id).ok_or_else(unknown)?.clone();
         let view = base.views.iter().find(|other| other.id == view.id).ok_or_else(unknown)?.clone();
         let mut pairs =
             Self { base_id: table.id, base, view, rows, footprint: Footprint::new(), has_counterparts: false };
@@ -82,15 +82,15 @@ impl Pairs {
 
     /// Takes the result of that read. After the last one it returns the mismatches, each with its row in the base.
     pub fn on_result(&mut self, result: &Blob) -> Result<Option<Vec<(EntryPosition, Mismatch)>>, Error> {
-        let image = image_of(&scouted(self.footprint.clone(), result)?, false)?;
+        let working_set = working_set_of(&scouted(self.footprint.clone(), result)?, false)?;
         let mut mismatches = Vec::new();
         for row in &self.rows {
-            let Some(counterpart) = self.counterpart(&image, row)? else { continue };
+            let Some(counterpart) = self.counterpart(&working_set, row)? else { continue };
             let fetch = self.fetch_of(&counterpart);
             if !self.has_counterparts {
                 self.footprint.entry(counterpart.key).or_default().insert(fetch);
             } else if self.footprint.get(&counterpart.key).is_some_and(|fetches| fetches.contains(&fetch)) {
-                mismatches.extend(self.compare(&image, row, counterpart)?);
+                mismatches.extend(self.compare(&working_set, row, counterpart)?);
             }
         }
         let was_last = std::mem::replace(&mut self.has_counterparts, true);
@@ -99,22 +99,22 @@ impl Pairs {
 
     fn compare(
         &self,
-        image: &Image,
+        working_set: &WorkingSet,
         row: &EntryPosition,
         counterpart: EntryPosition,
     ) -> Result<Option<(EntryPosition, Mismatch)>, Error> {
-        let is_mutual = self.counterpart(image, &counterpart)?.as_ref() == Some(row);
+        let is_mutual = self.counterpart(working_set, &counterpart)?.as_ref() == Some(row);
         // Such an entry may outlive its row. It refuses no write then.
         let may_be_orphan = self.base.may_have_orphans(&self.view);
         if row.key.table != self.base_id {
-            let is_orphan = may_be_orphan && !self.base_row(image, &counterpart)?.is_some_and(|row| row.exists());
+            let is_orphan = may_be_orphan && !self.base_row(working_set, &counterpart)?.is_some_and(|row| row.exists());
             return Ok((!is_mutual && !is_orphan).then_some((counterpart, Mismatch::Extra)));
         }
-        let stored = image.row(&counterpart.key, &counterpart.name)?;
+        let stored = working_set.row(&counterpart.key, &counterpart.name)?;
         if !self.exists(&stored) {
             return Ok(Some((row.clone(), Mismatch::Missing)));
         }
-        let (_, derived) = self.derive(image, row)?.ok_or_else(damaged)?;
+        let (_, derived) = self.derive(working_set, row)?.ok_or_else(damaged)?;
         // A unique index holds only the key of its row.
         let has_values = self.view.is_unique || values(&stored).eq(values(&derived));
         let end = |row: &RowWrite| row.live.then_some(row.live_expiry.unwrap_or(u64::MAX));
@@ -128,24 +128,24 @@ impl Pairs {
         row.live || !self.view.is_unique && values(row).next().is_some()
     }
 
-    fn base_row(&self, image: &Image, row: &EntryPosition) -> Result<Option<BaseRow<'_>>, Error> {
-        BaseRow::of(&self.base, &row.key, image.row(&row.key, &row.name)?, true)
+    fn base_row(&self, working_set: &WorkingSet, row: &EntryPosition) -> Result<Option<BaseRow<'_>>, Error> {
+        BaseRow::of(&self.base, &row.key, working_set.row(&row.key, &row.name)?, true)
     }
 
     /// What the view should have for a row of the base.
-    fn derive(&self, image: &Image, row: &EntryPosition) -> Result<Option<ViewRow>, Error> {
-        match self.base_row(image, row)? {
+    fn derive(&self, working_set: &WorkingSet, row: &EntryPosition) -> Result<Option<ViewRow>, Error> {
+        match self.base_row(working_set, row)? {
             Some(row) => row.in_view(&self.view),
             None => Ok(None),
         }
     }
 
     /// `None` if the row does not exist, or does not belong in the view.
-    fn counterpart(&self, image: &Image, row: &EntryPosition) -> Result<Option<EntryPosition>, Error> {
+    fn counterpart(&self, working_set: &WorkingSet, row: &EntryPosition) -> Result<Option<EntryPosition>, Error> {
         if row.key.table == self.base_id {
-            return Ok(self.derive(image, row)?.map(|(key, derived)| position(key, &derived.clustering)));
+            return Ok(self.derive(working_set, row)?.map(|(key, derived)| position(key, &derived.clustering)));
         }
-        let stored = image.row(&row.key, &row.name)?;
+        let stored = working_set.row(&row.key, &row.name)?;
         if !self.exists(&stored) {
             return Ok(None);
         }

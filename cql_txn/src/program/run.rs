@@ -1,8 +1,8 @@
 //! Runs the steps of a program, to execute it or to guess its footprint.
 
 use super::fetch::Fetch;
-use super::image::Image;
 use super::maintain::Maintenance;
+use super::working_set::WorkingSet;
 use super::{Head, Step, Work, damaged};
 use crate::allowance::{self, Allowance};
 use crate::interactive::CONFLICT;
@@ -23,26 +23,26 @@ pub(crate) fn digest_of(result: &Blob) -> [u8; 16] {
 pub(super) struct Run<'r> {
     work: &'r Work,
     native: Option<&'r Blob>,
-    pub(super) image: Image,
+    pub(super) working_set: WorkingSet,
     is_captured: bool,
     warnings: Vec<String>,
 }
 
 impl<'r> Run<'r> {
-    pub(super) fn new(work: &'r Work, native: Option<&'r Blob>, mut image: Image) -> Self {
-        image.begin(work);
-        Self { work, native, image, is_captured: work.is_captured, warnings: Vec::new() }
+    pub(super) fn new(work: &'r Work, native: Option<&'r Blob>, mut working_set: WorkingSet) -> Self {
+        working_set.begin(work);
+        Self { work, native, working_set, is_captured: work.is_captured, warnings: Vec::new() }
     }
 
-    /// Returns the result, which counts only if the image has not missed. After a miss the run goes on through errors,
-    /// to find the rest of the footprint.
+    /// Returns the result, which counts only if the working set has not missed. After a miss the run goes on through
+    /// errors, to find the rest of the footprint.
     pub(super) fn steps(&mut self) -> Result<Blob, Failure> {
         let mut last = Blob::default();
-        let mut is_guess = self.image.is_guess;
+        let mut is_guess = self.working_set.is_guess;
         for (index, step) in self.work.steps.iter().enumerate() {
             match self.step(step, index + 1 < self.work.steps.len()) {
                 Ok(result) => last = result,
-                Err(_) if is_guess || self.image.has_missed_read() => is_guess = true,
+                Err(_) if is_guess || self.working_set.has_missed_read() => is_guess = true,
                 Err(failure) => return Err(failure),
             }
         }
@@ -50,24 +50,25 @@ impl<'r> Run<'r> {
     }
 
     pub(super) fn step(&mut self, step: &Step, is_read_later: bool) -> Result<Blob, Failure> {
-        let followers = &self.work.followers;
+        let views_and_images = &self.work.views_and_images;
         let (Execution { writes, result }, digest) = match step {
             Step::Statement(statement) => {
-                (step::run(statement, followers, &mut self.image, is_read_later)?, statement.digest)
+                (step::run(statement, views_and_images, &mut self.working_set, is_read_later)?, statement.digest)
             }
             Step::Native(keys) => (self.run_native(keys)?, None),
             Step::Fill(rows) => {
-                let count = Maintenance::new(followers, &mut self.image, is_read_later).fill(rows)?;
+                let count = Maintenance::new(views_and_images, &mut self.working_set, is_read_later).fill(rows)?;
                 return column_of([&count.to_be_bytes()[..]].into_iter());
             }
             Step::FillPiece(key, name, start) => {
-                let next = Maintenance::new(followers, &mut self.image, is_read_later).fill_piece(key, name, start)?;
+                let next = Maintenance::new(views_and_images, &mut self.working_set, is_read_later)
+                    .fill_piece(key, name, start)?;
                 return column_of([&super::encode(&next)[..]].into_iter());
             }
         };
         let statement = if let Step::Statement(statement) = step { Some(statement) } else { None };
-        let applied = Maintenance::new(followers, &mut self.image, is_read_later).apply(writes, statement);
-        if !self.image.is_guess && digest.is_some_and(|digest| digest != digest_of(&result)) {
+        let applied = Maintenance::new(views_and_images, &mut self.working_set, is_read_later).apply(writes, statement);
+        if !self.working_set.is_guess && digest.is_some_and(|digest| digest != digest_of(&result)) {
             return Err(Error::invalid(At::NOWHERE, CONFLICT).into());
         }
         if digest.is_none() && !self.work.returns_last {
@@ -81,9 +82,11 @@ impl<'r> Run<'r> {
     }
 
     fn run_native(&mut self, keys: &[Key]) -> Result<Execution, Error> {
-        let data = keys.iter().map(|key| (key.clone(), self.image.need(key, Fetch::Native, true).unwrap_or_default()));
+        let data =
+            keys.iter().map(|key| (key.clone(), self.working_set.need(key, Fetch::Native, true).unwrap_or_default()));
         let data = Vec::from_iter(data);
-        let mut execution = CqlSemantics.execute(self.native.ok_or_else(damaged)?, TxnId::NONE, self.image.at, &data);
+        let mut execution =
+            CqlSemantics.execute(self.native.ok_or_else(damaged)?, TxnId::NONE, self.working_set.at, &data);
         for (_, write) in execution.writes.iter_mut().filter(|(key, _)| key.table != REQUESTS_TABLE) {
             self.is_captured |= captured::is_captured(write);
             *write = Bytes::copy_of(captured::effective(write).ok_or_else(damaged)?);
@@ -106,18 +109,21 @@ fn outcome(head: &Head, work: &Work, at: Timestamp, data: &[(Key, Bytes)]) -> Re
     if work.steps.is_empty() {
         return Ok(Execution { writes: Vec::new(), result: column_of(data.iter().map(|(_, data)| &**data))? });
     }
-    let mut image = Image::new(at);
+    let mut working_set = WorkingSet::new(at);
     for (key, data) in data {
-        image.load(key, head.fetches_of(key), data).ok_or_else(damaged)?;
+        working_set.load(key, head.fetches_of(key), data).ok_or_else(damaged)?;
     }
-    let mut run = Run::new(work, head.native.as_ref(), image);
-    invariant!(!run.image.is_guess && !run.image.prefetches_all_rows, "an execution checks its digests and its keys");
+    let mut run = Run::new(work, head.native.as_ref(), working_set);
+    invariant!(
+        !run.working_set.is_guess && !run.working_set.prefetches_all_rows,
+        "an execution checks its digests and its keys"
+    );
     let result = run.steps()?;
-    if run.image.has_missed_read() || work.commits && run.image.has_undeclared_write() {
-        let result = result::missed(&super::encode(&run.image.into_footprint()));
+    if run.working_set.has_missed_read() || work.commits && run.working_set.has_undeclared_write() {
+        let result = result::missed(&super::encode(&run.working_set.into_footprint()));
         return Ok(Execution { writes: Vec::new(), result });
     }
-    let writes = if work.commits { run.image.into_writes(run.is_captured)? } else { Vec::new() };
+    let writes = if work.commits { run.working_set.into_writes(run.is_captured)? } else { Vec::new() };
     paranoid!(writes.is_sorted_by(|(one, _), (next, _)| one < next), "each key has one write");
     let mut declared = data.iter().map(|(key, _)| key);
     paranoid!(writes.iter().all(|(key, _)| declared.any(|other| other == key)), "only declared keys are written");

@@ -4,7 +4,7 @@
 //! a second partition.
 
 use super::Statement;
-use super::followers::View;
+use super::views_and_images::View;
 use crate::plan::{Op, Plan, PlanWrite, Value};
 use crate::template::KEY_MAX;
 use cql_value::encoding::Reader;

@@ -6,7 +6,7 @@
 //! it, so `ALTER TABLE ADD` need not wait for writers.
 
 use super::IndexKey;
-use super::followers::{Base, KeyFilter, PrimaryKey, View};
+use super::views_and_images::{Base, KeyFilter, PrimaryKey, View};
 use crate::plan::{Filter, FilterKind};
 use crate::row::{CellWrite, RowWrite, name_of};
 use crate::template::{KEY_MAX, join_partition};

@@ -38,7 +38,7 @@ impl Unreadable {
             return None;
         }
         // Views, unique indexes and row images need the old rows.
-        if let Some(name) = program.work.followers.bases().find_map(|table| self.0.get(&table)) {
+        if let Some(name) = program.work.views_and_images.bases().find_map(|table| self.0.get(&table)) {
             return Some(name);
         }
         program.work.statements().filter_map(Statement::decode).find_map(|plan| {

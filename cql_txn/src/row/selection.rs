@@ -118,7 +118,7 @@ impl Selection {
             && other.further.iter().all(is_covered)
     }
 
-    /// An entry of an image without the outlines that a reader of this selection would take for values.
+    /// An entry of a working set without the outlines that a reader of this selection would take for values.
     pub(crate) fn without_outlines(&self, entry: &Bytes) -> Bytes {
         let Some(row) = StoredRow::open(entry) else { return entry.clone() };
         let mut out = Vec::new();

@@ -1,4 +1,4 @@
-//! Runs one statement of a [`crate::program`] on the program's image of the rows.
+//! Runs one statement of a [`crate::program`] on the program's working set.
 
 use super::derive::{self, NoKey, Rows};
 use super::size::{self, Failure};
@@ -7,7 +7,7 @@ use super::{collect, execute, unreadable};
 use crate::expr::{Builtin, Evaluator, Expr};
 use crate::overflow::{self, OnOverflow, Warnings};
 use crate::plan::{Derived, Fetched, Op, Plan, PlanWrite, Read, ReadMode, Value, fetched_of};
-use crate::program::{Image, Statement, ViewsAndImages};
+use crate::program::{Statement, ViewsAndImages, WorkingSet};
 use crate::row::{Depth, Selection};
 use cql_value::encoding::put_nullable;
 use cql_value::error::Error;
@@ -30,25 +30,25 @@ struct Step<'s> {
 /// Returns the statement's result, and its writes, which are not applied yet.
 pub(crate) fn run(
     statement: &Statement,
-    followers: &ViewsAndImages,
-    image: &mut Image,
+    views_and_images: &ViewsAndImages,
+    working_set: &mut WorkingSet,
     is_read_later: bool,
 ) -> Result<Execution, Failure> {
     let plan = statement.decode().ok_or_else(|| unreadable(&statement.plan))?;
     let keys = plan.steps.keys.iter().map(|key| (statement.key(&plan, key), Bytes::default())).collect();
     let data = vec![Vec::new(); plan.steps.reads.len()];
     let mut step = Step { statement, plan, keys, derived: BTreeMap::new(), data, wrapped: Warnings::default() };
-    step.read(image)?;
-    step.skip_unmatched(image);
+    step.read(working_set)?;
+    step.skip_unmatched(working_set);
     step.aim_writes();
     for write in step.plan.steps.writes.iter().filter(|write| step.failure(write.key).is_none()) {
-        followers.declare_rows(&step.plan, write, &step.keys[write.key].0, image);
+        views_and_images.declare_rows(&step.plan, write, &step.keys[write.key].0, working_set);
     }
     // A statement without reads has now declared every row that it needs, and the guess starts again once it has them.
-    if !is_read_later && step.plan.steps.reads.is_empty() && image.awaits_scout() {
+    if !is_read_later && step.plan.steps.reads.is_empty() && working_set.awaits_scout() {
         return Ok(Execution { writes: Vec::new(), result: crate::result::void(&[]) });
     }
-    step.execute(image)
+    step.execute(working_set)
 }
 
 /// The cells that `read` uses.
@@ -116,24 +116,24 @@ impl Step<'_> {
     }
 
     /// Makes the reads, each once its key is known.
-    fn read(&mut self, image: &mut Image) -> Result<(), Failure> {
+    fn read(&mut self, working_set: &mut WorkingSet) -> Result<(), Failure> {
         let mut depths = vec![0; self.keys.len()];
         for derived in &self.statement.derived {
             depths[derived.key] = derived.depth;
         }
         let is_decisive = if self.data.is_empty() { Vec::new() } else { self.decisive_reads() };
-        let mut evaluator = Evaluator::of_plan(image.meter.left());
+        let mut evaluator = Evaluator::of_plan(working_set.meter.left());
         let mut bytes = 0;
         for depth in 0..=depths.iter().copied().max().unwrap_or(0) {
             if depth > 0 {
-                self.derive(depth, &mut evaluator, image);
+                self.derive(depth, &mut evaluator, working_set);
             }
             for (index, is_decisive) in is_decisive.iter().enumerate() {
                 if depths[self.plan.steps.reads[index].key] == depth {
-                    self.data[index] = self.rows_of(index, *is_decisive, image)?;
+                    self.data[index] = self.rows_of(index, *is_decisive, working_set)?;
                     bytes += self.data[index].len();
                     size::check(bytes)?;
-                    image.meter.check()?;
+                    working_set.meter.check()?;
                 }
             }
         }
@@ -141,18 +141,18 @@ impl Step<'_> {
         for write in &self.plan.steps.writes {
             let (key, _) = &self.keys[write.key];
             if !key.partition.is_empty() {
-                image.declare(key, None);
+                working_set.declare(key, None);
             }
         }
         Ok(())
     }
 
-    fn derive(&mut self, depth: u8, evaluator: &mut Evaluator, image: &mut Image) {
-        let slots = Slots::of_reads(&self.plan, &self.data, image.at, image.meter.clone());
+    fn derive(&mut self, depth: u8, evaluator: &mut Evaluator, working_set: &mut WorkingSet) {
+        let slots = Slots::of_reads(&self.plan, &self.data, working_set.at, working_set.meter.clone());
         let due = self.statement.derived.iter().filter(|derived| derived.depth == depth);
         let computed =
             Vec::from_iter(due.map(|derived| (derived.key, derive::compute(&self.plan, derived, &slots, evaluator))));
-        image.meter = slots.meter;
+        working_set.meter = slots.meter;
         for (index, computed) in computed {
             if let Some(partition) = computed.partition {
                 self.plan.steps.keys[index].partition = partition.into();
@@ -162,7 +162,7 @@ impl Step<'_> {
         }
     }
 
-    fn rows_of(&mut self, index: usize, is_decisive: bool, image: &mut Image) -> Result<Vec<u8>, Error> {
+    fn rows_of(&mut self, index: usize, is_decisive: bool, working_set: &mut WorkingSet) -> Result<Vec<u8>, Error> {
         let read = &mut self.plan.steps.reads[index];
         match self.derived.get(&read.key) {
             Some(Ok(rows)) => rows.aim_read(read),
@@ -172,20 +172,20 @@ impl Step<'_> {
         let read = &self.plan.steps.reads[index];
         let (key, _) = &self.keys[read.key];
         if read.mode == ReadMode::Retained {
-            let Some(newest) = image.newest_if_full(key) else { return Ok(Vec::new()) };
+            let Some(newest) = working_set.newest_if_full(key) else { return Ok(Vec::new()) };
             // One row, with an empty clustering key.
             let mut out = vec![1, 0];
             put_nullable(&mut out, Some(&newest));
             return Ok(out);
         }
-        let at = image.at;
-        let mut reader = image.reader(key, selection_of(&self.plan, read), read.limit, is_decisive);
+        let at = working_set.at;
+        let mut reader = working_set.reader(key, selection_of(&self.plan, read), read.limit, is_decisive);
         let rows = collect::collect_one(&self.plan, read, key, &mut reader, at);
         rows.ok_or_else(crate::program::damaged)
     }
 
     /// Drops each UPDATE or DELETE by a unique value that no row has. Only such a write takes its key directly from an index.
-    fn skip_unmatched(&mut self, image: &Image) {
+    fn skip_unmatched(&mut self, working_set: &WorkingSet) {
         let keys = &self.statement.derived;
         if keys.is_empty() {
             return;
@@ -200,7 +200,7 @@ impl Step<'_> {
         // The entry of an index may name a row that has ended with a dropped column, so the row itself is read.
         for (read, rows) in self.plan.steps.reads.iter().zip(&self.data).filter(|(read, _)| lookups.remove(&read.key)) {
             let has_row = rows.first().is_some_and(|count| *count > 0);
-            if !has_row && !image.has_missed(&self.keys[read.key].0) {
+            if !has_row && !working_set.has_missed(&self.keys[read.key].0) {
                 unmatched.insert(read.key);
             }
         }
@@ -248,7 +248,7 @@ impl Step<'_> {
         }
     }
 
-    fn execute(&self, image: &mut Image) -> Result<Execution, Failure> {
+    fn execute(&self, working_set: &mut WorkingSet) -> Result<Execution, Failure> {
         let mut of_reads = BTreeMap::from_iter(self.derived.iter().filter_map(|(key, rows)| match rows {
             Err(NoKey::Failed(error)) => Some((*key, error)),
             _ => None,
@@ -266,14 +266,21 @@ impl Step<'_> {
             None if self.derived.is_empty() || is_batch => Ok(()),
             None => derive::refuse_overlap(applying),
         };
-        let mut slots = Slots::of_reads(&self.plan, &self.data, image.at, image.meter.clone());
+        let mut slots = Slots::of_reads(&self.plan, &self.data, working_set.at, working_set.meter.clone());
         // Each element takes more than a byte, and the writes are limited to megabytes.
-        slots.list_offset = image.written_bytes() as i32;
+        slots.list_offset = working_set.written_bytes() as i32;
         let version = self.statement.plan.version & !crate::PLAN_CAPTURED;
-        let execution =
-            execute::run_on(&self.plan, version, &slots, image.at, &self.keys, Some(&check), self.wrapped.clone());
-        image.meter = slots.meter;
-        image.meter.check()?;
+        let execution = execute::run_on(
+            &self.plan,
+            version,
+            &slots,
+            working_set.at,
+            &self.keys,
+            Some(&check),
+            self.wrapped.clone(),
+        );
+        working_set.meter = slots.meter;
+        working_set.meter.check()?;
         execution
     }
 }

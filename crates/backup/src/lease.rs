@@ -31,7 +31,7 @@ pub const CAPTURE_RENEWAL_PERIOD: Micros = Micros::from_secs(10);
 /// How long a lease must be unchanged before it is taken over.
 pub const DURATION: Micros = Micros::from_secs(15);
 
-/// A contender gives up after this many of its writes have failed.
+/// A contender aborts after this many of its writes have failed.
 const FAILED_WRITES_MAX: u32 = 8;
 
 /// The contents of [`FILE`]. The default stands for a missing file.
@@ -64,7 +64,7 @@ pub enum Claim {
     Take(Lease),
     /// Read the lease again soon.
     Wait,
-    /// Give up, because the holder runs.
+    /// Abort, because the holder runs.
     Refused,
 }
 

@@ -209,12 +209,12 @@ impl Manifest {
         // An earlier build would restore a view as a table that nothing maintains.
         let schema = cql_txn::Schema::decode(&self.schema);
         let tables = || schema.iter().flat_map(cql_txn::Schema::tables).map(|(_, table)| table);
-        let has_followers = tables().any(cql_txn::Table::is_followed);
+        let has_views_or_images = tables().any(cql_txn::Table::is_followed);
         let format = if tables().any(cql_txn::Table::is_strict) {
             LATEST_FORMAT
         } else if tables().any(cql_txn::Table::is_view_of_v5) {
             V5_FORMAT
-        } else if has_batches || has_followers || !self.omitted.is_empty() || self.encrypted_for.is_some() {
+        } else if has_batches || has_views_or_images || !self.omitted.is_empty() || self.encrypted_for.is_some() {
             V4_FORMAT
         } else if self.salvage.is_some() {
             SALVAGE_FORMAT

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 const NAME_PREFIX: &str = "accordd backup, cluster version ";
 
-/// The most connections that a node remembers. It forgets the oldest.
+/// The most connections that a node remembers. It evicts the oldest.
 const CONNECTIONS_MAX: usize = 1024;
 
 /// The `DRIVER_NAME` of this build's backup commands.

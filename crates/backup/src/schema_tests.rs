@@ -214,7 +214,7 @@ fn a_table_brings_its_unique_index_unless_the_name_is_taken_or_the_type_has_chan
 }
 
 #[test]
-fn below_version_4_a_table_is_restored_only_once_it_has_lost_its_followers() {
+fn below_version_4_a_table_is_restored_only_once_it_has_lost_its_views_and_images() {
     let backup = run(&with_table("p int PRIMARY KEY, v int"), "CREATE UNIQUE INDEX i ON t (v)");
     assert!(serve::check_followers(&backup, ClusterVersion::V3).is_err());
     let backup = run(&backup, "DROP INDEX i");

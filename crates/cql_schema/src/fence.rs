@@ -1,4 +1,4 @@
-//! What a base table waits for after a change of its followers, and when it takes no writes.
+//! What a base table waits for after a change of its views or row images, and when it takes no writes.
 //!
 //! Nodes learn of a DROP at different times. If one of them wrote the base without the view at once, another could still
 //! read the view, or check a unique value in it. So writers wait until no transaction on the view can commit any more.

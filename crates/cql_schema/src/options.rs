@@ -20,7 +20,7 @@ pub(super) const GC_GRACE: &str = "gc_grace_seconds";
 
 pub(super) const GC_GRACE_DEFAULT: &str = "864000";
 
-/// The table option that says how long deletions are kept. It needs cluster version 3.
+/// The table option that makes a transactional table keep its tombstones. It needs cluster version 3.
 pub(crate) const KEEP_DELETIONS: &str = "keep_deletions";
 
 /// `accordd import` refuses to write to a table that has it. It needs cluster version 4.

@@ -288,7 +288,7 @@ impl Schema {
         self.tables().filter_map(|(keyspace, table)| Some((keyspace, table, table.view()?)))
     }
 
-    /// The generation that the writes to each table with followers must know, sorted by table.
+    /// The generation that the writes to each table with views, row images or a fence must know, sorted by table.
     pub(crate) fn generations(&self) -> Vec<(TableId, u32)> {
         let tables = self.tables().map(|(_, table)| table).filter(|table| table.has_followers());
         let mut generations = Vec::from_iter(tables.map(|table| (table.id, table.generation())));

@@ -59,7 +59,7 @@ impl CheckedClock {
         self.correction = time.filter(|time| !is_plausible(time)).map_or(0, wrong_by);
     }
 
-    /// Gives up the last check, because the clock has stepped and the members have not answered.
+    /// Discards the last check, because the clock has stepped and the members have not answered.
     pub fn reset(&mut self) {
         *self = Self::default();
     }

@@ -4,7 +4,7 @@ use protocol::message::EntryPosition;
 use protocol::{Bytes, Key, Micros};
 use quorum_protocol::hardened::envelope::{self, Envelope, envelopes};
 use quorum_protocol::hardened::screen::{Judge, Verdict};
-use quorum_protocol::hardened::{Crypto, Policy, Standing};
+use quorum_protocol::hardened::{Crypto, Policy, WriteValidity};
 use std::sync::Arc;
 
 /// Entries of a repair whose signatures must be verified. It takes long, so the host runs it on another thread.
@@ -48,7 +48,7 @@ impl Audit {
         for (at, value) in &self.entries {
             let Some(rules) = policy.rules_of(&at.key) else { continue };
             let is_valid = |of: &Envelope<'_>| {
-                let is_left_out = !self.takes_frozen && envelope::standing(rules, of) == Standing::Frozen;
+                let is_left_out = !self.takes_frozen && envelope::write_validity(rules, of) == WriteValidity::Frozen;
                 if is_left_out || (self.stops_at_forgery && forged.is_some()) {
                     return false;
                 }

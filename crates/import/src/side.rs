@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Above the time after which either server gives up on a scan.
+/// Above the time after which either server aborts a scan.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest response of the protocol.
 const BODY_MAX: usize = 256 << 20;

@@ -189,7 +189,7 @@ impl Client {
         if let Some(connection) = self.connections.get(contact) {
             return Ok(connection.clone());
         }
-        // A paused node must not hold a client for long. The nodes give up on a statement after 2 s.
+        // A paused node must not hold a client for long. The nodes time a statement out after 2 s.
         let connect_timeout = Duration::from_secs(1);
         let request_timeout = Duration::from_secs(3);
         let options = ConnectOptions { connect_timeout, request_timeout, ..ConnectOptions::default() };

@@ -2,7 +2,7 @@
 
 use super::{BuildTask, TaskResult};
 use crate::program::fetch::{Fetch, Footprint, PIECE_BYTES, Rows};
-use crate::program::guesser::{Scouted, image_of, scouted};
+use crate::program::guesser::{Scouted, scouted, working_set_of};
 use crate::program::run::Run;
 use crate::program::{Program, Step, ViewsAndImages, Work, damaged, decode};
 use crate::row::image::CellPosition;
@@ -105,15 +105,15 @@ impl Copy {
         invariant!(self.piece.is_none() || self.batch_rows == 1, "only a single row is split");
         let is_selective = version >= ClusterVersion::V5;
         self.may_split = is_selective && view.view().is_some_and(|view| !view.is_unique());
-        let mut followers = ViewsAndImages::of(schema, [(keyspace, base)].into_iter())?;
-        followers.keep_view(view.id);
+        let mut views_and_images = ViewsAndImages::of(schema, [(keyspace, base)].into_iter())?;
+        views_and_images.keep_view(view.id);
         let task = match &self.phase {
             Phase::Failed(why) => return Ok(Progress::Reached(Build::Failed(why.clone()))),
             Phase::Scouted(scouted) => {
-                let image = image_of(scouted, false)?;
+                let working_set = working_set_of(scouted, false)?;
                 let mut batch = Vec::new();
                 for ((key, fetches, _), (_, start)) in scouted.iter().zip(&self.pending) {
-                    let last = fetches.first().and_then(|fetch| image.detail(key, fetch));
+                    let last = fetches.first().and_then(|fetch| working_set.detail(key, fetch));
                     // The write covers exactly the range that the read has seen.
                     let end = last.map(|last| [&last[..], &[0]].concat().into());
                     batch.push((key.clone(), Rows::all(protocol::Span { start: start.clone(), end })));
@@ -123,21 +123,21 @@ impl Copy {
                     steps: vec![self.step(batch)],
                     is_selective,
                     is_abridged: false,
-                    followers,
+                    views_and_images,
                     commits: true,
                     returns_last: true,
                     // Replicas demand this of any write that has a key of a captured table.
                     is_captured: schema.captures(base),
                 };
                 let program = Program { work, ..Program::default() };
-                let mut run = Run::new(&program.work, None, image);
+                let mut run = Run::new(&program.work, None, working_set);
                 // The write skips the rows whose keys it lacks, so it must not follow a guess that has stopped halfway.
                 if let Err(failure) = run.step(&program.work.steps[0], false) {
                     self.phase = Phase::Idle;
                     self.on_rejected(failure.into_error(SizeLimits::LARGE));
                     return self.next(schema, keyspace, view, version);
                 }
-                BuildTask::Transact(program.bind(&run.image.into_footprint(), false))
+                BuildTask::Transact(program.bind(&run.working_set.into_footprint(), false))
             }
             _ if self.pending.is_empty() && self.has_listed_all => return Ok(Progress::Reached(Build::Done)),
             _ if self.pending.is_empty() => {
@@ -155,7 +155,7 @@ impl Copy {
                 let least = if base.clustering().is_empty() { 1 } else { 4 };
                 let count = self.batch_rows.div_ceil(least).min(self.pending.len());
                 let limit = (self.batch_rows / count) as u32;
-                let followed = followers.of_table(base.id).ok_or_else(damaged)?;
+                let followed = views_and_images.of_table(base.id).ok_or_else(damaged)?;
                 let selection = match self.piece {
                     Some(_) => followed.deciding_for_views(),
                     None if is_selective => followed.filling(),

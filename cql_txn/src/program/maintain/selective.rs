@@ -7,8 +7,8 @@
 use super::Maintenance;
 use crate::program::cells::Patch;
 use crate::program::fetch::{Fetch, Piece};
-use crate::program::followers::{Base, View};
 use crate::program::view_row::{BaseRow, ViewRow};
+use crate::program::views_and_images::{Base, View};
 use crate::program::{damaged, decode};
 use crate::row::image::{COPIED, CellPosition, RowChange};
 use crate::row::{self, CellWrite, Depth, RowWrite, Selection};
@@ -60,7 +60,7 @@ impl Written<'_> {
 
 impl<'m> Maintenance<'m> {
     pub(super) fn write_cells(&mut self, base: &'m Base, key: &Key, write: Bytes) -> Result<(), Failure> {
-        let entries = self.image.entries(key, &write)?;
+        let entries = self.working_set.entries(key, &write)?;
         let mut rows = Vec::new();
         let mut without_values = Vec::new();
         for (name, is_fetched) in self.affected(base, key, &entries).ok_or_else(damaged)? {
@@ -69,19 +69,19 @@ impl<'m> Maintenance<'m> {
                 without_values.push(name.clone());
             }
             // Such a guess is repeated once it has the row.
-            if base.views.is_empty() || !is_fetched && self.image.prefetches_all_rows && self.needs_only_keys {
+            if base.views.is_empty() || !is_fetched && self.working_set.prefetches_all_rows && self.needs_only_keys {
                 continue;
             }
             let mut selection = base.deciding_for_views();
             if change.deletes_by_time {
                 selection.extend(&Selection::all(Depth::TIMES));
             }
-            let before = BaseRow::of(base, key, self.image.cells(key, &name, &selection, is_fetched)?, true)?;
+            let before = BaseRow::of(base, key, self.working_set.cells(key, &name, &selection, is_fetched)?, true)?;
             rows.push(Written { key, name, change, is_fetched, selection, before });
         }
-        self.image.write(key, write, entries)?;
+        self.working_set.write(key, write, entries)?;
         for name in &without_values {
-            self.image.need_outlines(key, name);
+            self.working_set.need_outlines(key, name);
         }
         for row in &rows {
             self.follow_row(base, row)?;
@@ -91,16 +91,16 @@ impl<'m> Maintenance<'m> {
 
     fn follow_row(&mut self, base: &'m Base, row: &Written<'_>) -> Result<(), Failure> {
         if !base.views.iter().all(View::needs_value) {
-            self.image.need_outlines(row.key, &row.name);
+            self.working_set.need_outlines(row.key, &row.name);
         }
         let Some(unread) = self.unread_columns(base, row)? else { return Ok(()) };
         let before = row.before.as_ref();
         let has_values = !self.needs_only_keys
             && base.views.iter().any(|view| !view.is_unique)
-            && (before.is_none() || row.is_fetched && self.image.bytes_of(row.key, &row.name) <= EAGER_BYTES);
+            && (before.is_none() || row.is_fetched && self.working_set.bytes_of(row.key, &row.name) <= EAGER_BYTES);
         let selection = if has_values { Selection::WHOLE } else { row.selection.clone() };
         let after =
-            BaseRow::of(base, row.key, self.image.cells(row.key, &row.name, &selection, row.is_fetched)?, true)?;
+            BaseRow::of(base, row.key, self.working_set.cells(row.key, &row.name, &selection, row.is_fetched)?, true)?;
         for view in &base.views {
             if view.extension.filters.iter().any(|filter| unread.contains(&filter.id)) {
                 // The row may not have passed the filter. Removing it all the same removes no other row.
@@ -125,20 +125,20 @@ impl<'m> Maintenance<'m> {
 
     /// Frees the claimed unique values whose rows have ended with a dropped column.
     pub(super) fn remove_orphans(&mut self) -> Result<(), Failure> {
-        let followers = self.followers;
+        let views_and_images = self.views_and_images;
         let additions = std::mem::take(&mut self.additions);
         for (index, claim) in additions.iter().filter(|(view, _)| view.is_unique && !view.needs_value()) {
-            let (table, base) = followers.base_of(index).ok_or_else(damaged)?;
+            let (table, base) = views_and_images.base_of(index).ok_or_else(damaged)?;
             if !base.may_have_orphans(index) || !self.is_taken(claim)? {
                 continue;
             }
-            let entry = self.image.row(&claim.0, SOLE_ENTRY)?;
+            let entry = self.working_set.row(&claim.0, SOLE_ENTRY)?;
             let values = Vec::from_iter(entry.cells.iter().filter_map(|cell| cell.value.as_deref()));
             let (key, name) = base.key.locate(claim.0.routing.group, table, &values).ok_or_else(damaged)?;
-            let selection = self.image.deciding(table);
-            let is_fetched = self.image.need_row(&key, &name, &selection, false);
-            self.image.need_outlines(&key, &name);
-            let owner = BaseRow::of(base, &key, self.image.cells(&key, &name, &selection, is_fetched)?, true)?;
+            let selection = self.working_set.deciding(table);
+            let is_fetched = self.working_set.need_row(&key, &name, &selection, false);
+            self.working_set.need_outlines(&key, &name);
+            let owner = BaseRow::of(base, &key, self.working_set.cells(&key, &name, &selection, is_fetched)?, true)?;
             if !owner.is_some_and(|row| row.exists()) {
                 self.remove(index, (claim.0.clone(), entry))?;
             }
@@ -157,7 +157,7 @@ impl<'m> Maintenance<'m> {
         }
         // The expiry of the key limits those of the values.
         let first_end = old.1.live_expiry.into_iter().chain(new.1.live_expiry).min();
-        !self.image.has_stale_outlines(row.key, &row.name)
+        !self.working_set.has_stale_outlines(row.key, &row.name)
             && row.kept(base, view).all(|cell| cell.expiry.is_some() && cell.expiry <= first_end)
     }
 
@@ -171,9 +171,10 @@ impl<'m> Maintenance<'m> {
     ) -> Result<(), Failure> {
         let mut patch = Patch::between(base, view, &old.1, &new);
         if row.change.deletes_by_time {
-            if row.kept(base, view).any(|cell| cell.path.is_some()) || self.image.has_stale_outlines(row.key, &row.name)
+            if row.kept(base, view).any(|cell| cell.path.is_some())
+                || self.working_set.has_stale_outlines(row.key, &row.name)
             {
-                self.image.need_row(row.key, &row.name, &base.copied(view, Depth::TIMES), false);
+                self.working_set.need_row(row.key, &row.name, &base.copied(view, Depth::TIMES), false);
             }
             patch.remove_lost(old.1.cells.iter());
         }
@@ -194,7 +195,7 @@ impl<'m> Maintenance<'m> {
     /// Declares the cells that the execution needs if it finds the row under another key than this run has.
     fn declare_unwritten(&mut self, base: &Base, view: &View, row: &Written<'_>) {
         if base.regular.as_ref().is_none_or(|all| all.iter().any(|column| row.leaves(base, view, *column))) {
-            self.image.declare_if_small(row.key, &row.name, &row.unwritten(base, view));
+            self.working_set.declare_if_small(row.key, &row.name, &row.unwritten(base, view));
         }
     }
 
@@ -214,18 +215,19 @@ impl<'m> Maintenance<'m> {
         if view.is_unique {
             return self.add(view, new);
         }
-        let is_fetched = if row.kept(base, view).next().is_some() || self.image.has_stale_outlines(row.key, &row.name) {
-            self.image.need_row(row.key, &row.name, &row.unwritten(base, view), false)
-        } else {
-            // A guess may not have seen the row. If that is large and keeps its key, it must not be read.
-            self.declare_unwritten(base, view, row);
-            true
-        };
+        let is_fetched =
+            if row.kept(base, view).next().is_some() || self.working_set.has_stale_outlines(row.key, &row.name) {
+                self.working_set.need_row(row.key, &row.name, &row.unwritten(base, view), false)
+            } else {
+                // A guess may not have seen the row. If that is large and keeps its key, it must not be read.
+                self.declare_unwritten(base, view, row);
+                true
+            };
         if self.needs_only_keys || has_values && is_fetched {
             return self.add(view, new);
         }
         let (key, outline) = new;
-        let stored = self.image.cells(row.key, &row.name, &base.copied(view, Depth::WHOLE), is_fetched)?;
+        let stored = self.working_set.cells(row.key, &row.name, &base.copied(view, Depth::WHOLE), is_fetched)?;
         let mut patch = Patch::between(base, view, &RowWrite::default(), &outline);
         patch.copy(stored.cells.into_iter().filter(|cell| cell.value.is_some()));
         self.add(view, (key, patch.finish()))
@@ -238,16 +240,16 @@ impl<'m> Maintenance<'m> {
         name: &Bytes,
         start: &CellPosition,
     ) -> Result<Option<CellPosition>, Failure> {
-        let base = self.followers.of_table(key.table).ok_or_else(damaged)?;
+        let base = self.views_and_images.of_table(key.table).ok_or_else(damaged)?;
         let view = base.views.first().filter(|view| !view.is_unique).ok_or_else(damaged)?;
         let deciding = base.deciding_for_views();
-        self.image.need_row(key, name, &deciding, false);
-        let piece = self.image.need_cells(key, Fetch::Piece(name.clone(), start.clone()), &base.filling());
-        let Some(row) = BaseRow::of(base, key, self.image.cells(key, name, &deciding, true)?, true)? else {
+        self.working_set.need_row(key, name, &deciding, false);
+        let piece = self.working_set.need_cells(key, Fetch::Piece(name.clone(), start.clone()), &base.filling());
+        let Some(row) = BaseRow::of(base, key, self.working_set.cells(key, name, &deciding, true)?, true)? else {
             return Ok(None);
         };
         // If the key has changed since the guess, the writer has added the whole row.
-        let Some((target, outline)) = row.in_view(view)?.filter(|(key, _)| self.image.is_declared(key)) else {
+        let Some((target, outline)) = row.in_view(view)?.filter(|(key, _)| self.working_set.is_declared(key)) else {
             return Ok(None);
         };
         let mut patch = Patch::between(base, view, &RowWrite::default(), &outline);

@@ -174,7 +174,7 @@ impl<H: Hooks> Agent<H> {
 
     /// This node's part of a heartbeat, without the stamps.
     fn own_lease(&self, now: Micros) -> Lease {
-        // A restart forgets the grants, and returns to the persisted schema.
+        // A restart loses the grants, and returns to the persisted schema.
         let knows_grants = self.leases.steps.is_some_and(|(first, _)| now >= first + self.beats(LEASE_BEATS));
         let own = if knows_grants { self.published.min(self.copies[Register::Schema as usize].version) } else { 0 };
         let holders = self.leases.peers.values().filter(|peer| now < peer.granted_until);

@@ -42,7 +42,7 @@ pub enum ViewChange {
     },
     /// A node advances the build of the view with this id.
     Advance(TableId, Build),
-    /// A node ends [`Table::is_followed`] for a base without followers, which is then the named table.
+    /// A node ends [`Table::is_followed`] for a base without views or row images, which is then the named table.
     Release,
     /// A node ends a fence of the base with this id, which is then the named table.
     Confirm(TableId, Fence),

@@ -108,7 +108,7 @@ impl Receiving {
         Poll::Ready(usize::MAX)
     }
 
-    /// Gives up the turn, or the place in the queue.
+    /// Releases the turn, or the place in the queue.
     pub(crate) fn end(&mut self) {
         *self = Self::default();
     }

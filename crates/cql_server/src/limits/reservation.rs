@@ -54,7 +54,7 @@ pub(crate) struct Origin {
     pub(crate) server: Rc<Server>,
     pub(crate) outbox: Rc<Outbox>,
     pub(crate) statement: Arc<Statement>,
-    /// How long the request has waited to be admitted. A driver gives up if all waits together are too long.
+    /// How long the request has waited to be admitted. A driver times out if all waits together are too long.
     pub(crate) waited: Duration,
     /// Whether a scan runs it. That holds permits which other clients need, so it must not wait for its own client.
     pub(crate) is_of_scan: bool,

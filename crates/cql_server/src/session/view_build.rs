@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Most drivers give up after ten seconds.
+/// Most drivers time out after ten seconds.
 const WAIT_MAX: Duration = Duration::from_secs(6);
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 const BUILD_GOES_ON: &str = "the build goes on in the background and may still fail; do not rely on the view or index \

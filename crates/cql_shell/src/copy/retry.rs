@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use client::{Class, Error, ErrorCode};
 
-/// How long a write is retried. It is below the default `outcome_retention`, so that the request id of a counter's
+/// How long a request is retried. It is below the default `outcome_retention`, so that the request id of a counter's
 /// update is still known.
 const RETRY_TIME: Duration = Duration::from_secs(300);
 const PAUSE_MAX: Duration = Duration::from_secs(4);

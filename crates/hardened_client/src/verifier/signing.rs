@@ -8,7 +8,7 @@ use quorum_protocol::hardened::bodies::bodies;
 use quorum_protocol::hardened::crypto::BATCH_MAX;
 use quorum_protocol::hardened::envelope::{self, Envelope};
 use quorum_protocol::hardened::screen::writes;
-use quorum_protocol::hardened::{ENVELOPES_MAX, Mutant, Refusal, Scheme, Standing};
+use quorum_protocol::hardened::{ENVELOPES_MAX, Mutant, Refusal, Scheme, WriteValidity};
 use quorum_protocol::message::Digest;
 use quorum_protocol::query::Answer;
 
@@ -101,7 +101,9 @@ impl Verifier {
         let Some(rules) = self.policy.rules(key.table) else { return Vec::new() };
         let mut changes: Vec<Unsigned> = Vec::new();
         let mut bytes = 0;
-        for (name, original) in writes(answer).filter(|(_, of)| envelope::standing(rules, of) == Standing::Frozen) {
+        for (name, original) in
+            writes(answer).filter(|(_, of)| envelope::write_validity(rules, of) == WriteValidity::Frozen)
+        {
             let body = envelope::countersigned(original);
             let size = name.len() + body.len();
             if changes.last().is_none_or(|last| last.writes.len() == ENVELOPES_MAX || bytes + size > CHANGE_MAX) {

@@ -60,7 +60,7 @@ impl Class {
     /// Keeps or frees `block`.
     ///
     /// # Safety
-    /// The caller gives up the block, which mimalloc has allocated with [`Self::size`].
+    /// The caller releases the block, which mimalloc has allocated with [`Self::size`].
     #[inline]
     pub(super) unsafe fn push(self, block: *mut u8) {
         LISTS.with(|lists| {

@@ -9,9 +9,11 @@ use protocol::message::{ListKeys, ReadRange};
 use protocol::{Bytes, ClusterVersion, Key, Micros, NodeId, RowFormat, TableId, invariant, paranoid};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::format::Format;
-use quorum_protocol::hardened::envelope::{envelopes, standing};
+use quorum_protocol::hardened::envelope::{envelopes, write_validity};
 use quorum_protocol::hardened::screen::{Judge, Verdict, stripped};
-use quorum_protocol::hardened::{CUSTODIAN, Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, Standing, is_register};
+use quorum_protocol::hardened::{
+    CUSTODIAN, Crypto, ENVELOPES_MAX, Mode, Mutant, Policy, Rules, WriteValidity, is_register,
+};
 use quorum_protocol::message::{
     Auth, Cause, DATA_MAX, Digest, Form, Message, Read, Response, Statement, Status, Write,
 };
@@ -311,7 +313,9 @@ impl Replica {
         }
         for (_, envelope) in all() {
             // The administrator may already have read this partition, and would not countersign the write.
-            if standing(rules, &envelope) == Standing::Frozen && !context.crypto.has(Mutant::FrozenWriteRelayed) {
+            if write_validity(rules, &envelope) == WriteValidity::Frozen
+                && !context.crypto.has(Mutant::FrozenWriteRelayed)
+            {
                 return Err(Status::Denied);
             }
             match judge.permits(envelope) {

@@ -20,7 +20,7 @@
 //! replica cannot bring deleted data back.
 
 use super::coverage::{Bounds, Coverage};
-use super::policy::Standing;
+use super::policy::WriteValidity;
 use super::{CUSTODIAN, Rules};
 use crate::codec::put_bytes;
 use cql_txn::by_timestamp::{CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, clustering_of};
@@ -282,10 +282,10 @@ pub fn merge(one: &[u8], other: &[u8]) -> Option<Bytes> {
 /// left.
 pub(crate) fn merge_under(rules: &Rules, one: &[u8], other: &[u8]) -> Option<Bytes> {
     let mut all = sorted(one, other);
-    all.retain(|of| standing(rules, of) != Standing::Void);
+    all.retain(|of| write_validity(rules, of) != WriteValidity::Void);
     let mut kept = survivors(&all)?;
-    if all.iter().any(|of| standing(rules, of) == Standing::Frozen) {
-        all.retain(|of| standing(rules, of) == Standing::Valid);
+    if all.iter().any(|of| write_validity(rules, of) == WriteValidity::Frozen) {
+        all.retain(|of| write_validity(rules, of) == WriteValidity::Valid);
         kept.extend(survivors(&all)?);
         kept.sort();
         kept.dedup();
@@ -294,8 +294,8 @@ pub(crate) fn merge_under(rules: &Rules, one: &[u8], other: &[u8]) -> Option<Byt
 }
 
 /// What a stored write counts for under `rules`.
-pub fn standing(rules: &Rules, envelope: &Envelope<'_>) -> Standing {
-    envelope.open().map_or(Standing::Valid, |body| rules.standing(body.client))
+pub fn write_validity(rules: &Rules, envelope: &Envelope<'_>) -> WriteValidity {
+    envelope.open().map_or(WriteValidity::Valid, |body| rules.write_validity(body.client))
 }
 
 fn sorted<'a>(one: &'a [u8], other: &'a [u8]) -> Sorted<'a> {
@@ -378,12 +378,14 @@ pub struct Deleted<'h> {
 impl<'h> Deleted<'h> {
     /// Without `rules`, every write is valid.
     pub fn new(rules: Option<&Rules>, header: Option<&'h [u8]>) -> Self {
-        let with = |standing| {
-            let has_it = |body: &Body<'_>| rules.map_or(Standing::Valid, |of| of.standing(body.client)) == standing;
+        let with = |write_validity| {
+            let has_it = |body: &Body<'_>| {
+                rules.map_or(WriteValidity::Valid, |of| of.write_validity(body.client)) == write_validity
+            };
             let chosen = deletions(header.unwrap_or_default()).filter(|(_, body)| has_it(body));
             Coverage::of(chosen.map(|(bounds, body)| (bounds, body.timestamp)))
         };
-        Self { valid: with(Standing::Valid), frozen: with(Standing::Frozen) }
+        Self { valid: with(WriteValidity::Valid), frozen: with(WriteValidity::Frozen) }
     }
 
     fn at(coverage: &Coverage<'_, u64>, name: &[u8]) -> Option<u64> {
@@ -401,7 +403,8 @@ impl<'h> Deleted<'h> {
         let of_valid = Self::at(&self.valid, name);
         let of_frozen = of_valid.max(Self::at(&self.frozen, name));
         let is_left = |write: Body<'_>| {
-            Some(write.timestamp) > if rules.standing(write.client) == Standing::Frozen { of_frozen } else { of_valid }
+            Some(write.timestamp)
+                > if rules.write_validity(write.client) == WriteValidity::Frozen { of_frozen } else { of_valid }
         };
         let merged = merge_under(rules, value, &[]).unwrap_or_else(|| value.clone());
         entry(envelopes(&merged).filter(|of| of.open().is_some_and(is_left)))

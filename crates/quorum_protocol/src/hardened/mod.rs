@@ -22,7 +22,7 @@ pub use crate::mutant::Mutant;
 pub use attestation::{Attestation, Order};
 pub use crypto::{Crypto, Roots};
 pub use options::{Mode, Options, Resolver, Scheme, Unit};
-pub use policy::Standing;
+pub use policy::WriteValidity;
 pub use policy::{CUSTODIAN, Client, Grant, Member, Moving, Policy, Rules, faults_tolerated, is_in_scope, quorum_size};
 pub use policy_schema::{PolicyKeyspace, PolicySchema};
 pub use refusal::Refusal;

@@ -100,7 +100,7 @@ impl Grant {
 
 /// What the stored writes of a client count for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum WriteValidity {
     /// The writes count.
     Valid,
     /// Each will either be countersigned or become void, so it must not displace a valid write.
@@ -146,11 +146,11 @@ impl Rules {
         self.grants.contains_key(&CUSTODIAN)
     }
 
-    pub(crate) fn standing(&self, client: u32) -> Standing {
+    pub(crate) fn write_validity(&self, client: u32) -> WriteValidity {
         match self.grants.get(&client) {
-            Some(grant) if grant.is_frozen => Standing::Frozen,
-            Some(grant) if grant.write_until == 0 && self.has_custodian() => Standing::Void,
-            _ => Standing::Valid,
+            Some(grant) if grant.is_frozen => WriteValidity::Frozen,
+            Some(grant) if grant.write_until == 0 && self.has_custodian() => WriteValidity::Void,
+            _ => WriteValidity::Valid,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides which signed writes from untrusted replicas count.
 
 use super::envelope::{self, Envelope, envelopes};
-use super::policy::Standing;
+use super::policy::WriteValidity;
 use super::{Crypto, ENVELOPES_MAX, Mutant, Policy, Rules};
 use crate::message::{Digest, Response, Status};
 use crate::query::{Answer, Query};
@@ -111,7 +111,7 @@ impl Judge<'_> {
             }
         }
         let is_confirmed = |name: &[u8], of: &Envelope<'_>| holders[&(name, of.body)] >= confirming;
-        let is_frozen = |of: &Envelope<'_>| envelope::standing(self.rules, of) == Standing::Frozen;
+        let is_frozen = |of: &Envelope<'_>| envelope::write_validity(self.rules, of) == WriteValidity::Frozen;
         let mut usable = Vec::new();
         let mut discarded = NodeSet::new();
         let mut forged = Vec::new();

@@ -1,7 +1,8 @@
 //! A program's copy of the rows that it has fetched, with its own writes so far.
 //!
-//! The image records what the program uses. A row that was not fetched reads as absent and is recorded as lacking, so one
-//! run finds as much of the right footprint as it can. The same holds for a column of which it has only the outline.
+//! The working set records what the program uses. A row that was not fetched reads as absent and is recorded as
+//! lacking, so one run finds as much of the right footprint as it can. The same holds for a column of which it has only
+//! the outline.
 
 use super::fetch::{Fetch, Footprint, READ, Rows, Scopes, scopes_of};
 use super::{Work, damaged};
@@ -86,7 +87,7 @@ impl Partition {
     }
 }
 
-pub(crate) struct Image {
+pub(crate) struct WorkingSet {
     pub(crate) at: Timestamp,
     /// Limits the work of all steps together.
     pub(crate) meter: Meter,
@@ -104,7 +105,7 @@ pub(crate) struct Image {
     written_bytes: usize,
 }
 
-impl Image {
+impl WorkingSet {
     pub(super) fn new(at: Timestamp) -> Self {
         Self {
             at,
@@ -128,9 +129,10 @@ impl Image {
     pub(super) fn begin(&mut self, work: &Work) {
         self.is_selective = work.is_selective;
         self.is_abridged = work.is_abridged;
-        let tables = work.followers.generations().filter(|_| work.is_selective);
-        self.deciding =
-            tables.filter_map(|(id, _)| Some((id, work.followers.of_table(id)?.deciding(work.is_abridged)))).collect();
+        let tables = work.views_and_images.generations().filter(|_| work.is_selective);
+        self.deciding = tables
+            .filter_map(|(id, _)| Some((id, work.views_and_images.of_table(id)?.deciding(work.is_abridged))))
+            .collect();
     }
 
     /// What a write needs of the rows of this table.

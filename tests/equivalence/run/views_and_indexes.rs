@@ -38,7 +38,7 @@ impl Run<'_> {
         self.check_view(cluster, &views[index % views.len()]).await
     }
 
-    pub(super) async fn check_followers(&mut self, cluster: &Cluster) -> Result<(), String> {
+    pub(super) async fn check_views_and_indexes(&mut self, cluster: &Cluster) -> Result<(), String> {
         for view in self.views_in(Phase::Final) {
             self.check_view(cluster, &view).await?;
         }

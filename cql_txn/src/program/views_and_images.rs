@@ -2,7 +2,7 @@
 
 use super::ColumnFilter;
 use super::fetch::{Fetch, Rows};
-use super::image::Image;
+use super::working_set::WorkingSet;
 use crate::plan::{Plan, PlanWrite, Returning, Value, WriteKind};
 use crate::row::{name_of, span_of};
 use cql_schema::{Build, Column, ColumnKind, Keyspace, Pause, Schema, Table, ViewKind};
@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Each table that a program may write, with its followers if it [is followed](Table::is_followed).
+/// Each table that a program may write, with its views and row images if it [is followed](Table::is_followed).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ViewsAndImages(Arc<BTreeMap<TableId, Option<Base>>>);
 
@@ -266,7 +266,7 @@ impl ViewsAndImages {
         Self::of(schema, schema.tables().filter(|(_, table)| written.contains(&table.id)))
     }
 
-    /// Takes the followers that the tables have in `schema`. A table that it lacks keeps its own.
+    /// Takes the views and row images that the tables have in `schema`. A table that it lacks keeps its own.
     pub(super) fn renew(&mut self, schema: &Schema) -> Result<(), Error> {
         self.extend(&Self::of_ids(schema, &self.0.keys().copied().collect())?);
         Ok(())
@@ -353,16 +353,16 @@ impl ViewsAndImages {
     }
 
     /// Declares the rows that `write` needs if it applies.
-    pub(crate) fn declare_rows(&self, plan: &Plan<'_>, write: &PlanWrite<'_>, key: &Key, image: &mut Image) {
+    pub(crate) fn declare_rows(&self, plan: &Plan<'_>, write: &PlanWrite<'_>, key: &Key, working_set: &mut WorkingSet) {
         let written = || written_columns(plan, write);
         let Some(base) = self.of_table(key.table).filter(|base| base.has_images || !base.views.is_empty()) else {
             return;
         };
         match write.kind {
-            WriteKind::DeletePartition => image.declare(key, Some(Fetch::Rows(Rows::all(span_of(&[], None))))),
+            WriteKind::DeletePartition => working_set.declare(key, Some(Fetch::Rows(Rows::all(span_of(&[], None))))),
             WriteKind::DeleteFound(read) => {
                 for (start, end) in plan.steps.reads[read].slices.iter().map(|slice| slice.deleted_range()) {
-                    image.declare(key, Some(Fetch::Rows(Rows::all(span_of(&start, end.as_deref())))));
+                    working_set.declare(key, Some(Fetch::Rows(Rows::all(span_of(&start, end.as_deref())))));
                 }
             }
             WriteKind::Insert | WriteKind::Update | WriteKind::DeleteRow => {
@@ -370,7 +370,7 @@ impl ViewsAndImages {
                 let has_static = write.assignments.iter().any(|assigned| table.columns[assigned.column].is_static);
                 for clustering in has_static.then_some(&[][..]).into_iter().chain([&*write.clustering]) {
                     if base.needs_row(clustering, written().as_deref()) {
-                        image.declare(key, Some(Fetch::Row(Bytes::copy_of(&name_of(clustering)))));
+                        working_set.declare(key, Some(Fetch::Row(Bytes::copy_of(&name_of(clustering)))));
                     }
                 }
             }
