@@ -193,6 +193,7 @@ const NODE_MODULES: &[&str] = &[
     "topology",
     "views",
     "mode_change",
+    "rounds",
     "feeds",
     "snapshots",
     "checks",

@@ -2,9 +2,9 @@
 
 pub(crate) mod schedule;
 
-use crate::feeds::Feeds;
 use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
+use crate::rounds::Rounds;
 use crate::schema::board::SchemaBoard;
 use crate::topology::TopologyService;
 use crate::workers::Worker;
@@ -46,7 +46,7 @@ pub(crate) struct Checks {
     pub(crate) worker: Rc<Worker>,
     pub(crate) schema: Rc<SchemaBoard>,
     pub(crate) topology: Rc<TopologyService>,
-    pub(crate) feeds: Rc<Feeds>,
+    pub(crate) rounds: Rc<Rounds>,
     pub(crate) admission: Arc<Admission>,
     /// Returns the reason if the node is not ready for clients.
     pub(crate) not_ready: Box<dyn Fn() -> Option<String>>,
@@ -150,8 +150,7 @@ async fn run(checks: &Checks, mut check: Check, is_wanted: impl Fn(&Check) -> bo
         let task = check.next(now(), &checks.schema.current(), &checks.view.cluster.load().topology, rebuilds);
         match task {
             Task::Ask(nodes, request) => {
-                let replies =
-                    crate::feeds::ask(&checks.feeds, nodes, Verb::InspectEntries(*request), REPLY_TIMEOUT).await;
+                let replies = checks.rounds.ask(nodes, Verb::InspectEntries(*request), REPLY_TIMEOUT).await;
                 check.on_replies(now(), &checks.schema.current(), replies);
             }
             Task::Transact(bound) => {

@@ -34,6 +34,7 @@ mod mode_change;
 mod observability;
 mod peers;
 mod quorum_service;
+mod rounds;
 mod schema;
 mod setup;
 mod sites;

@@ -174,24 +174,3 @@ impl Operation {
         Some(Err(if has_replicas { Error::TimedOut } else { Error::Unavailable }))
     }
 }
-
-/// A node runs it as it runs the requests of the feed.
-impl feed::Reader for Operation {
-    type Output = Result<Response, Error>;
-
-    fn take(&mut self, from: NodeId, reply: Reply) {
-        Self::take(self, from, reply);
-    }
-
-    fn due(&self, now: Micros) -> Micros {
-        Self::due(self, now)
-    }
-
-    fn advance<H: Hooks>(
-        &mut self,
-        env: &mut Env<'_, H>,
-        _: &mut feed::Context<'_>,
-    ) -> Option<Result<Self::Output, feed::Error>> {
-        Self::advance(self, env).map(Ok)
-    }
-}

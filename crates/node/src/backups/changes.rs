@@ -29,7 +29,7 @@ pub(super) async fn capture(backups: &Backups, is_on: bool) -> Result<(), String
         _ => None,
     };
     let Some(Outcome::Schema(_, version)) = outcome else {
-        return Err("it is not known whether the setting was stored".to_owned());
+        return Err("cannot confirm that the setting of change capture was stored; run the command again".to_owned());
     };
     info!(is_on, "a continuous backup has set the capture of all transactional tables");
     let (agreed, agreement) = oneshot::channel();

@@ -1,6 +1,7 @@
 //! Raises the feed's floor when this node exceeds a limit, and removes the changes below it.
 
-use super::{Feeds, micros};
+use super::Feeds;
+use crate::clock::micros;
 use cluster::Change;
 use feed::retention::Limits;
 use protocol::{CHANGES_TABLE, Hlc};

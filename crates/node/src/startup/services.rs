@@ -13,6 +13,7 @@ use crate::observability::sources::Sources;
 use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
 use crate::quorum_service::QuorumService;
+use crate::rounds::Rounds;
 use crate::schema::board::SchemaBoard;
 use crate::snapshots::Snapshots;
 use crate::storage::durability::Durability;
@@ -37,6 +38,7 @@ pub(super) struct NodeServices {
     pub(super) topology: Rc<TopologyService>,
     pub(super) quorum: Rc<QuorumService>,
     pub(super) backups: Rc<Backups>,
+    pub(super) rounds: Rc<Rounds>,
     pub(super) feeds: Rc<Feeds>,
     pub(super) checks: Rc<Checks>,
     pub(super) mode_changes: Rc<ModeChanges>,
@@ -56,7 +58,8 @@ impl NodeBase {
         inbound: Arc<ListenerCounters>,
         durable_rx: watch::Receiver<Durability>,
     ) -> Rc<NodeServices> {
-        let sources = Rc::new_cyclic(|sources| self.sources(worker, rows, Weak::clone(sources)));
+        let rounds = Rc::new(Rounds::new(Rc::clone(worker), Rc::clone(&self.topology)));
+        let sources = Rc::new_cyclic(|sources| self.sources(worker, &rounds, rows, Weak::clone(sources)));
         let observer = Rc::new(Observer {
             sources: Rc::clone(&sources),
             time: self.time,
@@ -74,7 +77,8 @@ impl NodeBase {
             quorum: Rc::clone(&worker.quorum),
             backups: Rc::clone(&sources.backups),
             feeds: Rc::clone(&sources.feeds),
-            snapshots: Rc::new(Snapshots::new(Rc::clone(&sources.feeds))),
+            snapshots: Rc::new(Snapshots::new(Rc::clone(&rounds))),
+            rounds,
             checks: Rc::clone(&sources.checks),
             mode_changes: Rc::clone(&sources.mode_changes),
             admission: Arc::clone(&self.admission),
@@ -87,10 +91,10 @@ impl NodeBase {
     }
 
     /// `result` is the handle of what this returns: checks wait for the node's health, which covers their results.
-    fn sources(&self, worker: &Rc<Worker>, rows: RowMover, result: Weak<Sources>) -> Sources {
+    fn sources(&self, worker: &Rc<Worker>, rounds: &Rc<Rounds>, rows: RowMover, result: Weak<Sources>) -> Sources {
         let feeds = Rc::new(Feeds {
             view: Arc::clone(&worker.view),
-            worker: Rc::clone(worker),
+            rounds: Rc::clone(rounds),
             schema: Rc::clone(&self.schema),
             topology: Rc::clone(&self.topology),
             state: Default::default(),
@@ -104,7 +108,7 @@ impl NodeBase {
             worker: Rc::clone(worker),
             schema: Rc::clone(&self.schema),
             topology: Rc::clone(&self.topology),
-            feeds: Rc::clone(&feeds),
+            rounds: Rc::clone(rounds),
             admission: Arc::clone(&self.admission),
             not_ready,
             sessions: Default::default(),
@@ -210,8 +214,8 @@ impl Services for NodeServices {
         self.topology.give(input);
     }
 
-    fn take_feed_reply(&self, from: NodeId, reply: Reply) {
-        self.feeds.take(from, reply);
+    fn take_round_reply(&self, from: NodeId, reply: Reply) {
+        self.rounds.take(from, reply);
     }
 
     fn take_message(&self, from: NodeId, bytes: &[u8]) {

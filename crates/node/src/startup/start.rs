@@ -380,7 +380,7 @@ impl NodeBase {
             )),
             spawn_local(evict_snapshots(Rc::clone(services), Arc::clone(&self.rows), Arc::clone(&self.buffers))),
             spawn_local(crate::feeds::keep_retention(Rc::clone(&services.feeds), Arc::clone(&self.rows))),
-            spawn_local(crate::snapshots::keep_moments(Rc::clone(&services.feeds))),
+            spawn_local(crate::snapshots::keep_moments(Rc::clone(&services.rounds), Rc::clone(&services.schema))),
             spawn_local(crate::backups::reports::keep(Rc::clone(&services.backups))),
             spawn_local(crate::mode_change::run_copier(Rc::clone(&services.mode_changes))),
             spawn_local(Arc::clone(&services.worker.claims).run_timers()),

@@ -36,7 +36,7 @@ pub(crate) trait Services {
     fn tell_agent(&self, input: cluster::Input);
 
     /// Takes a replica's reply to a round of the feed, a snapshot or a check.
-    fn take_feed_reply(&self, from: NodeId, reply: Reply);
+    fn take_round_reply(&self, from: NodeId, reply: Reply);
 
     /// Passes a peer's message to the service that its prefix names.
     fn take_message(&self, from: NodeId, bytes: &[u8]);

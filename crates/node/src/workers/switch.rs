@@ -238,7 +238,7 @@ impl Switch {
                 self.context.workers.handles[0].send(ToWorker::Node(Box::new(|node| node.tell_agent(input))));
             }
             Message::Reply(reply) if protocol::message::ReadResolved::is_answered_by(&reply) => {
-                let take = move |node: &Rc<dyn Services>| node.take_feed_reply(from, reply);
+                let take = move |node: &Rc<dyn Services>| node.take_round_reply(from, reply);
                 self.context.workers.handles[0].send(ToWorker::Node(Box::new(take)));
             }
             Message::Reply(reply) => {
