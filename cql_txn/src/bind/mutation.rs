@@ -111,7 +111,7 @@ impl Binder<'_> {
         let of = self.tables[table].table;
         let is_regular = |name: &Name| of.column(&name.text).is_some_and(|column| column.kind == ColumnKind::Regular);
         let is_restricted = |name: &str| relations.iter().any(|relation| relation.column.text == name);
-        let may_be_lookup = of.has_followers()
+        let may_be_lookup = of.has_views_or_images()
             && (relations.iter().any(|relation| is_regular(&relation.column))
                 || !of.partition_key().iter().all(|column| is_restricted(&column.name)));
         let found = if may_be_lookup { self.unique_row(table, relations)? } else { None };

@@ -44,7 +44,7 @@ impl Binder<'_> {
                 return Err(invalid(refusal));
             }
             // A duplicate, or a limit on keys or size, would fail one part of the batch after others have been applied.
-            if other.table.has_followers() {
+            if other.table.has_views_or_images() {
                 return Err(invalid(format!("{refusal}, which has a view, a unique index or row images")));
             }
             // A replay of the batch could otherwise undo a later deletion.

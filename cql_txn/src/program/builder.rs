@@ -136,7 +136,7 @@ fn stage_of(table: &Table) -> Option<Stage> {
         Build::Announced => Some(Stage::Announced),
         Build::Copying { .. } => Some(Stage::Copying),
         build if build.quoting_reason().is_some() => Some(Stage::Redacting),
-        _ => (table.is_followed() && !table.has_followers()).then_some(Stage::Releasing),
+        _ => (table.is_followed() && !table.has_views_or_images()).then_some(Stage::Releasing),
     }
 }
 

@@ -216,9 +216,9 @@ fn a_table_brings_its_unique_index_unless_the_name_is_taken_or_the_type_has_chan
 #[test]
 fn below_version_4_a_table_is_restored_only_once_it_has_lost_its_views_and_images() {
     let backup = run(&with_table("p int PRIMARY KEY, v int"), "CREATE UNIQUE INDEX i ON t (v)");
-    assert!(serve::check_followers(&backup, ClusterVersion::V3).is_err());
+    assert!(serve::check_table_features(&backup, ClusterVersion::V3).is_err());
     let backup = run(&backup, "DROP INDEX i");
-    assert_eq!(serve::check_followers(&backup, ClusterVersion::V3), Ok(()));
+    assert_eq!(serve::check_table_features(&backup, ClusterVersion::V3), Ok(()));
     let graft = table_as(1, &backup, "u").at_version(ClusterVersion::V3);
     let published = publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE)));
     assert!(!published.table("k", "u").unwrap().is_followed());
@@ -228,8 +228,8 @@ fn below_version_4_a_table_is_restored_only_once_it_has_lost_its_views_and_image
 fn a_filtered_index_is_restored_only_at_version_5_and_with_the_types_that_it_compares() {
     let table = with_table("p int PRIMARY KEY, u int, v frozen<point>");
     let backup = run(&table, "CREATE UNIQUE INDEX i ON t (u) WHERE v = {x: 1}");
-    assert!(serve::check_followers(&backup, ClusterVersion::V4).unwrap_err().contains("cluster version 5"));
-    assert_eq!(serve::check_followers(&backup, ClusterVersion::V5), Ok(()));
+    assert!(serve::check_table_features(&backup, ClusterVersion::V4).unwrap_err().contains("cluster version 5"));
+    assert_eq!(serve::check_table_features(&backup, ClusterVersion::V5), Ok(()));
     let changed = run(&backup, "DROP INDEX i; ALTER TYPE point ADD z int");
     assert!(table_as(1, &backup, "u").staged(&changed).unwrap_err().contains("has no type"));
 }
@@ -237,8 +237,8 @@ fn a_filtered_index_is_restored_only_at_version_5_and_with_the_types_that_it_com
 #[test]
 fn a_strict_table_is_restored_only_at_version_6_and_from_formats_of_its_own() {
     let backup = run(&with_table("p int PRIMARY KEY, v int"), "ALTER TABLE t WITH strict = true");
-    assert!(serve::check_followers(&backup, ClusterVersion::V5).unwrap_err().contains("cluster version 6"));
-    assert_eq!(serve::check_followers(&backup, ClusterVersion::V6), Ok(()));
+    assert!(serve::check_table_features(&backup, ClusterVersion::V5).unwrap_err().contains("cluster version 6"));
+    assert_eq!(serve::check_table_features(&backup, ClusterVersion::V6), Ok(()));
     let graft = table_as(1, &backup, "u");
     assert!(publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE))).table("k", "u").unwrap().is_strict());
 

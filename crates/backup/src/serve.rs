@@ -80,7 +80,7 @@ pub fn check_load(
 
 /// Fails if a cluster of this version would not maintain the views, unique indexes or row images of `schema`, or would
 /// ignore that a table is strict.
-pub fn check_followers(schema: &Schema, version: protocol::ClusterVersion) -> Result<(), String> {
+pub fn check_table_features(schema: &Schema, version: protocol::ClusterVersion) -> Result<(), String> {
     let of_v5 = schema.views().find(|(_, table, _)| table.is_view_of_v5());
     let strict = schema.tables().find(|(_, table)| table.is_strict());
     let (follower, needed) = match (strict, of_v5) {

@@ -41,7 +41,7 @@ pub(crate) async fn prepare(
         NewName::Keyspace(keyspace) => Graft::of_keyspace(id, &schema, keyspace.clone(), factor),
     };
     let version = nodes.version().await?;
-    backup::serve::check_followers(&schema, version).map_err(refused)?;
+    backup::serve::check_table_features(&schema, version).map_err(refused)?;
     let graft = graft.map_err(refused)?.at_version(version);
     graft.staged(&nodes.schema).map_err(refused)?;
     check_shortages(nodes, graft.check_nodes(&nodes.cluster.metadata).err().as_slice()).await?;

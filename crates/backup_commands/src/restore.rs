@@ -193,7 +193,7 @@ async fn prepare(
 ) -> Result<Prepared<'static>, Error> {
     let version = nodes.version().await?;
     let now = nodes.descriptions.values().map(|of| of.now).max().unwrap_or_default();
-    backup::serve::check_followers(&schema_of(manifest)?, version).map_err(refused)?;
+    backup::serve::check_table_features(&schema_of(manifest)?, version).map_err(refused)?;
     let restore = Restore::new(manifest, &nodes.cluster.metadata, options.replication_factor).map_err(refused)?;
     check_shortages(nodes, &restore.shortages(&nodes.cluster.metadata)).await?;
     let restore = Box::new(restore.at_version(version).begun_at(now));

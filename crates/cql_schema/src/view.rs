@@ -244,7 +244,7 @@ impl Table {
     }
 
     /// Whether its writes must change more than its own rows, or wait for a DROP.
-    pub fn has_followers(&self) -> bool {
+    pub fn has_views_or_images(&self) -> bool {
         self.view_names().next().is_some() || self.has_row_images() || self.fence().is_some()
     }
 
@@ -290,7 +290,7 @@ impl Schema {
 
     /// The generation that the writes to each table with views, row images or a fence must know, sorted by table.
     pub(crate) fn generations(&self) -> Vec<(TableId, u32)> {
-        let tables = self.tables().map(|(_, table)| table).filter(|table| table.has_followers());
+        let tables = self.tables().map(|(_, table)| table).filter(|table| table.has_views_or_images());
         let mut generations = Vec::from_iter(tables.map(|table| (table.id, table.generation())));
         generations.sort_unstable();
         generations

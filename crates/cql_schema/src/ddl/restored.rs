@@ -53,7 +53,7 @@ impl Schema {
 
     /// Removes what former views and row images have left in the options, for a cluster below version 4.
     pub fn release_bases(&mut self) {
-        let unused = self.tables().filter(|(_, table)| !table.has_followers());
+        let unused = self.tables().filter(|(_, table)| !table.has_views_or_images());
         for (keyspace, name) in Vec::from_iter(unused.map(|(of, table)| (of.name.clone(), table.name.clone()))) {
             let table = &mut self.keyspaces[&keyspace].tables[&name];
             table.set_view_names(None);

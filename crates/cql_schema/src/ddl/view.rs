@@ -134,7 +134,7 @@ impl Schema {
                 return self.create_view(keyspace, base, view.clone(), *if_not_exists, *may_rename);
             }
             ViewChange::Release
-                if self.table(keyspace, name).is_some_and(|base| base.is_followed() && !base.has_followers()) =>
+                if self.table(keyspace, name).is_some_and(|base| base.is_followed() && !base.has_views_or_images()) =>
             {
                 self.keyspaces[keyspace].tables[name].set_view_names(None);
                 return Ok(Change::of(ChangeKind::Updated, keyspace, name));

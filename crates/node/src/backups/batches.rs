@@ -45,7 +45,7 @@ pub(super) async fn complete(backups: &Backups, id: BackupId, write: &[u8]) -> R
             Ok(Outcome::Rejected(error)) | Err(error) => Err(rejected(&error.message)),
             Ok(_) => Err(rejected("it is damaged")),
         },
-        Some((Answer::NotApplied { reason: Reason::Refused, text, .. }, _)) if table.has_followers() => {
+        Some((Answer::NotApplied { reason: Reason::Refused, text, .. }, _)) if table.has_views_or_images() => {
             Err(rejected(&text))
         }
         Some((Answer::NotApplied { text, .. }, _)) => Err(text),

@@ -83,7 +83,7 @@ pub(super) async fn install(backups: &Backups, schema: &[u8], roles: &[u8]) -> R
             ClusterVersion::HOW_TO_RAISE
         ));
     }
-    backup::serve::check_followers(&schema, *backups.view.cluster_version.borrow())?;
+    backup::serve::check_table_features(&schema, *backups.view.cluster_version.borrow())?;
     let schema = installed(schema, &backups.schema.current());
     let drops = cluster::AwaitedDrops::between(&backups.schema.current(), &schema);
     let Proposal { keys, body } = Proposal::install(&schema, roles.as_ref());

@@ -3,7 +3,6 @@
 
 mod draw;
 mod edges;
-mod followers;
 pub(crate) mod indexes;
 pub(crate) mod oracle;
 pub(crate) mod programs;
@@ -11,6 +10,7 @@ mod reference;
 mod request;
 mod table;
 mod value;
+mod views_and_indexes;
 mod wrong;
 
 use crate::checker::Rng;

@@ -1,7 +1,7 @@
 //! Random table definitions and values.
 
-use super::followers::{UniqueIndex, View};
 use super::value::{Type, Value};
+use super::views_and_indexes::{UniqueIndex, View};
 use crate::checker::Rng;
 
 /// The reference retains deletions for ever, and a run with expiries starts twenty years after its first rows.

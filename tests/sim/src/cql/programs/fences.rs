@@ -1,4 +1,4 @@
-//! Checks the changes of a table's followers in real time. Execution times cannot show that order, because the
+//! Checks the changes of a table's views in real time. Execution times cannot show that order, because the
 //! transactions may share no key.
 //!
 //! T-DROP: no transaction that relies on a view commits after a write that leaves the view out has begun.

@@ -4,9 +4,9 @@ use super::rows::{Cells, Found, Partition, PartitionId, Partitions, Row};
 use super::stored::Stored;
 use super::strict::Rule;
 use super::{Reference, Run, Stop};
-use crate::cql::followers::{Filter, View};
 use crate::cql::table::{Role, Table};
 use crate::cql::value::Value;
+use crate::cql::views_and_indexes::{Filter, View};
 use cql_txn::ast::{Relation, RelationTest};
 use std::collections::{BTreeMap, BTreeSet};
 

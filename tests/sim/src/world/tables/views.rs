@@ -46,7 +46,7 @@ impl World<'_> {
     pub(super) fn create_view(&mut self, node: NodeId, view: &ByValue, percent: u32) {
         let ByValue { base, key, columns } = view;
         let table = self.host(node).published.table("q", base);
-        let is_due = table.is_some_and(|table| table.storage() == Storage::Accord && !table.has_followers());
+        let is_due = table.is_some_and(|table| table.storage() == Storage::Accord && !table.has_views_or_images());
         if self.options.has_programs && is_due && self.mixed.rng.percent(percent) {
             let text = format!(
                 "CREATE MATERIALIZED VIEW IF NOT EXISTS q.{} AS SELECT {columns} FROM q.{base} WHERE {} IS NOT NULL PRIMARY KEY ({})",
