@@ -39,6 +39,10 @@ use survey::{Gap, Survey};
 /// The newest periods differ between replicas because of in-flight transactions. This many are not compared.
 const RECENT_PERIODS: u64 = 3;
 
+/// A node that has caught up leaves its large idle replica sets out of this many surveys in a row. A transaction that it
+/// misses there meanwhile is still among the recent periods afterwards.
+const IDLE_SKIPS: u64 = RECENT_PERIODS;
+
 /// The stores limit other work while catch-up is more than this many periods behind the newest one.
 const FAR_PERIODS: u64 = 5;
 
@@ -113,6 +117,10 @@ enum Fetch {
 pub(super) struct CatchUp {
     status: CatchUpStatus,
     survey: Option<Survey>,
+    /// See [`Survey::large_idle_sets`].
+    idle_sets: Vec<NodeSet>,
+    /// The surveys that have left those out.
+    idle_skips: u64,
     /// The peers' newest period in the first survey. The node has not caught up until it has all of this period.
     startup_period: Option<u64>,
     /// The peers' newest period in the latest survey, capped by the local wall clock.
@@ -153,6 +161,7 @@ impl CatchUp {
     /// Drops the survey and the plan, whose shards belong to an earlier topology.
     pub(super) fn start_over(&mut self) {
         self.survey = None;
+        self.idle_sets = Vec::new();
         self.plan = VecDeque::new();
         self.optional_ranges = Vec::new();
     }
@@ -165,7 +174,11 @@ impl CatchUp {
         // A peer that has been silent for a whole tick is left out.
         self.finish_survey_if(cx, Survey::has_quorum);
         if self.survey.is_none() {
-            self.survey = Survey::new(cx);
+            if self.idle_skips == IDLE_SKIPS || self.status != CatchUpStatus::CaughtUp {
+                self.idle_sets = Vec::new();
+            }
+            self.idle_skips = if self.idle_sets.is_empty() { 0 } else { self.idle_skips + 1 };
+            self.survey = Survey::new(cx, &self.idle_sets);
         }
         if let Some(survey) = &self.survey {
             survey.send(cx);
@@ -237,6 +250,9 @@ impl CatchUp {
     /// Updates the status and the plan from the survey, if it has enough replies.
     fn finish_survey_if(&mut self, cx: &mut CatchUpEnv<'_>, is_enough: fn(&Survey) -> bool) {
         let Some(survey) = self.survey.take_if(|survey| is_enough(survey)) else { return };
+        if self.idle_sets.is_empty() {
+            self.idle_sets = survey.large_idle_sets();
+        }
         let newest = survey.newest_period();
         let length = cx.config.period.0;
         self.newest_period = newest.min(cx.now.wall.0 / length);

@@ -3,7 +3,7 @@
 use super::CatchUpEnv;
 use protocol::message::{Period, Settle, Settled, Verb};
 use protocol::{Epoch, ReplicaSet};
-use protocol::{Hlc, NodeId, Range, Scope, TxnId};
+use protocol::{Hlc, NodeId, NodeSet, Range, Scope, TxnId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What a node lacks in one period of one replica set.
@@ -37,12 +37,13 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Returns `None` while the clock cannot issue request ids.
-    pub(super) fn new(cx: &CatchUpEnv<'_>) -> Option<Self> {
+    /// Leaves out the `skipped` replica sets. Returns `None` while the clock cannot issue request ids.
+    pub(super) fn new(cx: &CatchUpEnv<'_>, skipped: &[NodeSet]) -> Option<Self> {
         let node = cx.config.node;
         let mut sets = Vec::new();
+        let is_shared = |set: &&ReplicaSet| set.nodes.contains(node) && set.nodes.len() > 1;
         for set in
-            cx.config.topology.replica_sets().iter().filter(|set| set.nodes.contains(node) && set.nodes.len() > 1)
+            cx.config.topology.replica_sets().iter().filter(is_shared).filter(|set| !skipped.contains(&set.nodes))
         {
             sets.push(SurveyedSet { request: cx.request_id()?, replicas: set.clone(), counts: BTreeMap::new() });
         }
@@ -82,6 +83,16 @@ impl Survey {
             set.counts.contains_key(&self.node)
                 && (set.replicas.nodes.len() < largest || set.counts.len() > largest / 2)
         })
+    }
+
+    /// The sets in which all replicas report no recent transaction, unless they are among the node's smallest. In a large
+    /// cluster that is the set of the metadata, which would cause most of an idle node's requests.
+    pub(super) fn large_idle_sets(&self) -> Vec<NodeSet> {
+        let smallest = self.sets.iter().map(|set| set.replicas.nodes.len()).min().unwrap_or_default();
+        let is_idle =
+            |set: &&SurveyedSet| set.counts.len() == set.replicas.nodes.len() && set.applied_periods().next().is_none();
+        let large = self.sets.iter().filter(|set| set.replicas.nodes.len() > smallest);
+        large.filter(is_idle).map(|set| set.replicas.nodes.clone()).collect()
     }
 
     /// The newest period in which any replica has applied a transaction, or zero.

@@ -1,4 +1,4 @@
-//! Catch-up with transactions that are larger than the simulator's.
+//! Catch-up with transactions that are larger than the simulator's, and on an idle cluster.
 
 use super::*;
 use protocol::message::{CheckStatusReply, SliceReport};
@@ -60,4 +60,29 @@ fn large_transactions_after_many_small_ones_arrive_in_order_and_few_at_a_time() 
         catch_up.on_reply(cx, PEER, Reply { txn_id, ballot: Ballot::MAX, verb });
     }
     assert_eq!(propagated, ids);
+}
+
+#[test]
+fn an_idle_node_asks_its_large_replica_sets_in_every_fourth_survey() {
+    let ring = Vec::from_iter((1..=4).map(NodeId).zip(Topology::even_tokens(4)));
+    let config = CoordinatorConfig::new(NodeId(1), Arc::new(Topology::ring(Epoch(1), &ring).unwrap()));
+    let hlc = NodeClock::new(NodeId(1), Epoch(1), Hlc(0));
+    hlc.reserved(Hlc(10_000_000));
+    let now = Now { mono: Micros(1), wall: Micros(1_000_000) };
+    let cx = &mut CatchUpEnv { now, hlc: &hlc, config: &config, out: &mut Effects::default() };
+    let mut catch_up = CatchUp::default();
+    let largest_asked = [(); 9].map(|()| {
+        catch_up.tick(cx);
+        let mut largest = 0;
+        for effect in Vec::from_iter(cx.out.drain()) {
+            let Effect::Send { to, message: Message::Request(Request { txn_id, .. }) } = effect else { continue };
+            largest = largest.max(to.len());
+            for from in to.iter() {
+                let verb = ReplyVerb::Settled(Default::default());
+                catch_up.on_reply(cx, from, Reply { txn_id, ballot: Ballot::ZERO, verb });
+            }
+        }
+        largest
+    });
+    assert_eq!(largest_asked, [4, 2, 2, 2, 4, 2, 2, 2, 4]);
 }
