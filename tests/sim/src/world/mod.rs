@@ -65,6 +65,10 @@ use trace::{Trace, shown, shown_diff};
 const EVENTS_MAX: u64 = 200_000;
 const EVENTS_PER_TXN_MAX: u64 = 2000;
 
+/// The limit for a transaction holds up to this many nodes. Beyond, it grows with their square, because in a storm every
+/// replica checks on a transaction by asking all others.
+const EVENTS_NODES: u64 = 7;
+
 /// Each epoch adds to that limit, because its step may wait many seconds for a slow clock while statuses and sync points
 /// go on. Epochs that never end are a livelock too.
 const EVENTS_PER_EPOCH_MAX: u64 = 20_000;
@@ -346,7 +350,9 @@ impl<'a> World<'a> {
         let txns = self.workload.ops.len() as u64
             + self.changes.statement_count
             + self.options.mix().map_or(0, |mix| mix.statements + mix.cells.operations);
-        EVENTS_MAX + EVENTS_PER_TXN_MAX * txns + EVENTS_PER_EPOCH_MAX * epochs
+        let nodes = (self.nodes.len() as u64).max(EVENTS_NODES);
+        let per_txn = EVENTS_PER_TXN_MAX * nodes.pow(2) / EVENTS_NODES.pow(2);
+        EVENTS_MAX + per_txn * txns + EVENTS_PER_EPOCH_MAX * epochs
     }
 
     /// Reads every key, which makes lagging replicas catch up, and then runs the final checks.

@@ -146,3 +146,14 @@ fn the_feed_may_wait_for_two_of_five_replicas_but_not_for_one() {
         assert_eq!(world.counters.get("feed waits for lost replicas"), waits);
     }
 }
+
+#[test]
+fn a_transaction_on_nine_nodes_may_take_more_events_than_one_on_seven() {
+    let limits = [Layout::Three, Layout::Seven, Layout::Nine].map(|layout| {
+        let mut world = World::new(7, Setting { layout, ..Setting::default() }.options(), None);
+        let before = world.events_max();
+        world.begin_scripted(NODE, 0, 0b1);
+        world.events_max() - before
+    });
+    assert_eq!(limits, [2000, 2000, 3306]);
+}
