@@ -29,6 +29,7 @@ MESSAGE_GROUPS = {
     "Apply and replies": ("Apply",),
     "reads": ("GetEphemeral", "Ephemeral", "Read", "EarlyRead", "Stable"),
     "InformDurable": ("InformDurable",),
+    "delegation": ("Delegate", "InformDelegated", "Withdraw"),
     "background": ("Detector", "Time", "Cluster", "QuorumTables", "Close", "Settle", "Forget"),
 }
 IDLE_S = 4

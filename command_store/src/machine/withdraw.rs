@@ -4,7 +4,7 @@ use super::{CommandStore, ReplyTo, StoreInput, Turn};
 use crate::cfk::{Entry, EntryStatus};
 use protocol::bundle::{Bundle, member_id};
 use protocol::message::{ReplyVerb, Request, Verb, Withdraw, Withdrawn};
-use protocol::{Hooks, Key, Mutant, Scope, TxnId, TxnKind};
+use protocol::{Hooks, Key, Mutant, Scope, TxnId};
 
 impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_withdraw(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: Scope, mut withdraw: Withdraw) {
@@ -36,14 +36,13 @@ impl<H: Hooks> CommandStore<H> {
         self.answer(turn, reply_to, ReplyVerb::Withdrawn(Withdrawn { member: None }), false);
     }
 
-    /// The first write of the delegate at `key` that has not been searched, and whose id is inside the lease.
+    /// The first transaction of the delegate at `key` that has not been searched, and whose id is inside the lease.
     fn next_candidate(&self, key: &Key, withdraw: &Withdraw) -> Option<TxnId> {
         let entries = self.keys.get(key)?.entries();
         let first = entries.partition_point(|entry| entry.id <= withdraw.after);
         let mut inside = entries[first..].iter().take_while(|entry| entry.id.hlc() < withdraw.end);
         let is_candidate = |entry: &&Entry| {
             entry.id.node() == withdraw.delegate
-                && entry.id.kind() == TxnKind::Write
                 && !matches!(entry.status, EntryStatus::Transitive | EntryStatus::Invalidated)
         };
         inside.find(is_candidate).map(|entry| entry.id)

@@ -121,7 +121,7 @@ impl CoordinatorConfig {
             key_in_flight_max: 8,
             bundle_max: protocol::bundle::MEMBERS_MAX,
             bundle_wait: Micros::from_millis(8),
-            delegate_max: 8,
+            delegate_max: 16,
             key_waiting_max: 1000,
             inquiries_max: 256,
             range_keys_min: 16,

@@ -1,8 +1,9 @@
 //! When a bundle waits for more members.
 
 use super::stage::*;
+use coordinator::{CoordinatorConfig, CoordinatorInput};
 use protocol::bundle::Bundle;
-use protocol::message::Verb;
+use protocol::message::{Message, Verb};
 use protocol::*;
 
 fn report(stage: &mut Stage, busy_percent: u64) {
@@ -56,6 +57,7 @@ fn a_bundle_begins_when_it_is_full_or_its_time_is_up() {
 #[test]
 fn a_bundle_over_two_replica_sets_waits_four_times_as_long() {
     let mut stage = Stage::write_over_two_shards();
+    stage.coordinator.reconfigure(&CoordinatorConfig { delegate_max: 0, ..stage.config.clone() });
     report(&mut stage, 100);
     assert_eq!(begun(&stage.begin_with(vec![key(2), key(202)], member_body())), [1]);
     assert!(begun(&stage.begin_with(vec![key(3), key(203)], member_body())).is_empty());
@@ -93,9 +95,9 @@ fn a_waiting_bundle_does_not_raise_the_limit_at_the_keys_of_one_that_has_begun()
     assert_eq!(begun(&stage.wait(stage.config.bundle_wait)), [2], "the second read waits for its key");
 }
 
-fn request(kind: TxnKind, number: u8) -> coordinator::CoordinatorInput {
+fn request(kind: TxnKind, number: u8) -> CoordinatorInput {
     let keys = vec![key(number)];
-    coordinator::CoordinatorInput::Begin { request: RequestId(8), kind, keys, body: member_body(), is_traced: false }
+    CoordinatorInput::Begin { request: RequestId(8), kind, keys, body: member_body(), is_traced: false }
 }
 
 #[test]
@@ -111,4 +113,19 @@ fn a_busy_worker_bundles_reads_of_unused_keys_with_writes() {
     assert_eq!(bundles(100, &[(Read, 2), (Read, 3)]), [(Read, 2)]);
     assert_eq!(bundles(100, &[(Write, 3), (Read, 2), (Read, 2), (Read, 2)]), [(Write, 2), (Read, 2)]);
     assert_eq!(bundles(15, &[(Read, 2), (Write, 3)]), [(Read, 1), (Write, 1)]);
+}
+
+#[test]
+fn an_unanswered_delegation_ends_with_an_id_that_no_lookup_calls_unapplied() {
+    let mut stage = Stage::write_over_two_shards();
+    report(&mut stage, 100);
+    let done = stage.begin_with(vec![key(2), key(202)], member_body());
+    let lease = done.0.iter().find_map(|effect| match effect {
+        Effect::Send { message: Message::Delegate(request), .. } => Some(request.members[0].lease),
+        _ => None,
+    });
+    let lease = lease.expect("the busy worker delegates");
+    let is_unknown = |effect: &Effect| matches!(effect, Effect::Answer { txn_id, outcome: ClientOutcome::Unknown, .. } if *txn_id == Some(lease));
+    assert!(stage.wait(stage.config.client_deadline).0.iter().any(is_unknown));
+    assert!(stage.turn(vec![CoordinatorInput::Ask { request: RequestId(8), txn_id: lease }]).0.iter().any(is_unknown));
 }

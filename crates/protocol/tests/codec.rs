@@ -1,5 +1,6 @@
 //! Every message and delta round-trips and keeps its released bytes. Invalid bytes are rejected without a panic.
 
+mod delegation;
 mod packed;
 mod snapshots;
 mod terse;
@@ -317,23 +318,7 @@ fn samples() -> Vec<Message> {
         reply_verbs().into_iter().map(|verb| Message::Reply(Reply { txn_id: id(20), ballot: ballot(), verb }));
     let inform = InformDurable { durability: Durability::Majority, ids: [id(1), id(2)].into() };
     let notices = [Message::InformDurable(inform), Message::InformTraced(traced())];
-    requests.chain(replies).chain(notices).chain(delegation_samples()).collect()
-}
-
-fn delegation_samples() -> [Message; 2] {
-    let member = DelegatedTxn { lease: id(20), is_write: true, keys: vec![key(1), key(2)], body: txn().body };
-    let applied = AppliedMember {
-        txn_id: id(21),
-        at: id(21).as_timestamp(),
-        path: Path::Fast,
-        waits: Waits { queue: Micros(3), dependencies: Micros(4) },
-        result: txn().body,
-    };
-    let results = [Some(applied), None].map(|applied| DelegatedResult { lease: id(20), applied }).into();
-    [
-        Message::Delegate(Delegate { class: 7, end: Hlc(30), members: vec![member] }),
-        Message::InformDelegated(InformDelegated { results }),
-    ]
+    requests.chain(replies).chain(notices).chain(delegation::samples()).collect()
 }
 
 fn encoded(message: &Message) -> Vec<u8> {

@@ -456,7 +456,7 @@ impl Default for LimitsSection {
             under_way_max: 256,
             in_flight_max: 16_384,
             bundle_max: protocol::bundle::MEMBERS_MAX,
-            delegate_max: 8,
+            delegate_max: 16,
             fair_sharing: true,
             attempts_max: 4,
             txn_keys_max: 16_384,

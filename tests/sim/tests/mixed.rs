@@ -110,3 +110,9 @@ mod exhaustive {
         assert_met(&mixed(&[]), 1..=100, |summary| unmet_pairs(summary, false));
     }
 }
+
+#[test]
+fn delegated_transactions_are_withdrawn_beside_the_other_features() {
+    let expected = ["Delegated", "Withdrawal", "Undelegated"];
+    assert_met(&mixed(&[Feature::Bundles]), 1..=100, |summary| uncounted(summary, &expected));
+}

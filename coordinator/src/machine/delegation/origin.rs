@@ -10,7 +10,7 @@ use crate::machine::subject::Subject;
 use protocol::message::{AppliedMember, Delegate, DelegatedResult, DelegatedTxn, Message, Withdraw};
 use protocol::{
     Ballot, Cardinality, ClientOutcome, ClusterVersion, Domain, Effect, Effects, Hlc, Hooks, Micros, NodeClock, NodeId,
-    NodeSet, NotApplied, Note, Now, Participants, RequestId, Scope, TxnId, TxnKind, TxnShape, Waits, invariant,
+    NodeSet, NotApplied, Note, Now, Participants, RequestId, Scope, TxnId, TxnKind, TxnShape, Waits,
 };
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
@@ -104,7 +104,7 @@ impl<H: Hooks> Coordinator<H> {
         for key in members.iter().flat_map(|member| &member.keys) {
             let shard = self.config.topology.shard_of(key.routing)?;
             let set = &shard.latest().current;
-            if key.table.is_reserved() || shard.is_moving() || set.electorate != set.nodes || !set.fenced.is_empty() {
+            if shard.is_moving() || set.electorate != set.nodes || !set.fenced.is_empty() {
                 return None;
             }
             replicas = replicas.union(&set.nodes);
@@ -202,9 +202,6 @@ impl<H: Hooks> Coordinator<H> {
             } else if now < busy_until && !self.laggards.suspicions().slow_readers.contains(pending.delegate) {
                 pending.due = busy_until;
                 self.delegation.delegated.insert(lease, pending);
-            } else if pending.arrival.kind != TxnKind::Write {
-                // A read may run twice.
-                self.run_at_origin(now, out, pending);
             } else {
                 self.search(turn, out, lease, pending);
             }
@@ -213,7 +210,6 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Withdraws the lease, or looks up the member that a withdrawal has found.
     fn search(&mut self, turn: (Now, &NodeClock), out: &mut Effects, lease: TxnId, mut pending: Pending) {
-        invariant!(pending.arrival.kind == TxnKind::Write, "only a write needs a withdrawal");
         let deadline = pending.arrival.deadline;
         pending.due = turn.0.mono + Micros(self.config.rpc_timeout.0 * u64::from(self.config.attempts_max));
         if let Some(txn_id) = pending.member {

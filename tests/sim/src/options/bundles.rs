@@ -17,6 +17,8 @@ const BUSY_PERCENT: u32 = 20;
 const ENCODINGS_PERCENT: u32 = 10;
 /// Of those too: the runs with delegates. Only a transaction across replica sets has one.
 const DELEGATES_PERCENT: u32 = 30;
+/// Of the transactions in such a run: those with several keys, at least.
+const SPANNING_PERCENT: u32 = 80;
 /// Of the storms with bundles whose two shards have different replicas.
 const OUTAGE_PERCENT: u32 = 60;
 
@@ -56,6 +58,10 @@ impl Options {
         self.has_busy_workers = rng.percent(BUSY_PERCENT);
         self.has_encodings = rng.percent(ENCODINGS_PERCENT);
         self.has_delegates = overrides.mutant.map_or(rng.percent(DELEGATES_PERCENT), Mutant::is_of_delegation);
+        if self.has_delegates {
+            self.multi_percent = self.multi_percent.max(SPANNING_PERCENT);
+            self.txn_count = self.txn_count.max(3 * self.client_count);
+        }
         self
     }
 

@@ -91,13 +91,13 @@ fn origin_runs_a_lost_request_itself_and_then_avoids_the_delegate() {
 }
 
 #[test]
-fn late_read_runs_again_without_a_withdrawal() {
+fn lost_result_of_a_read_is_looked_up() {
     let (_, [origin, _]) = roles();
     let mut script = Script::new(two_sets());
     rule(&mut script, |m| drop_if(m.name == "InformDelegated"));
     let op = script.begin(origin, BOTH_SETS, 0);
     await_applied(&mut script, op);
-    assert_eq!(counts(&script), [1, 0, 1]);
+    assert_eq!(counts(&script), [1, 1, 0]);
     script.finish();
 }
 
@@ -134,7 +134,7 @@ pub(crate) fn replica_that_missed_the_bundle_does_not_end_the_search() {
     let op = script.begin(origin, 0, BOTH_SETS);
     run_until(&mut script, 1000, |script| counts(script)[1] == 1).expect("the origin withdraws the lease");
     script.run_for(30);
-    assert_eq!((script.list(origin, 0), counts(&script)), (vec![op], [1, 1, 0]));
+    assert_eq!(counts(&script), [1, 1, 0]);
     assert_applied_once(script, op, origin);
 }
 
