@@ -1,6 +1,6 @@
 //! Every message and delta round-trips and keeps its released bytes. Invalid bytes are rejected without a panic.
 
-mod delegation;
+mod notices;
 mod packed;
 mod snapshots;
 mod terse;
@@ -296,20 +296,6 @@ fn parts() -> bundle::Parts {
     bundle::Parts { data: vec![(key(1), Bytes::copy_of(b"row"))], applied: vec![key(1)] }
 }
 
-fn traced() -> TraceSession {
-    let client = std::net::IpAddr::from([127, 0, 0, 1]);
-    TraceSession {
-        id: [7; 16],
-        client,
-        coordinator: (client, 9042).into(),
-        started_us: 1_700_000_000_000_000,
-        duration_us: 900,
-        request: "SELECT".to_owned(),
-        parameters: vec![("path".to_owned(), "fast".to_owned())],
-        events: vec![TraceEvent { id: [8; 16], activity: "pre-accept".to_owned(), elapsed_us: 3 }],
-    }
-}
-
 fn samples() -> Vec<Message> {
     let scopes = [Scope::Full(route()), Scope::Part(Participants::of_keys(vec![key(2)]))];
     let requests = verbs().into_iter().zip(scopes.into_iter().cycle());
@@ -317,8 +303,7 @@ fn samples() -> Vec<Message> {
     let replies =
         reply_verbs().into_iter().map(|verb| Message::Reply(Reply { txn_id: id(20), ballot: ballot(), verb }));
     let inform = InformDurable { durability: Durability::Majority, ids: [id(1), id(2)].into() };
-    let notices = [Message::InformDurable(inform), Message::InformTraced(traced())];
-    requests.chain(replies).chain(notices).chain(delegation::samples()).collect()
+    requests.chain(replies).chain([Message::InformDurable(inform)]).chain(notices::samples()).collect()
 }
 
 fn encoded(message: &Message) -> Vec<u8> {
