@@ -91,6 +91,9 @@ impl Source {
         let message = error.message().replace('\n', ", ");
         let message =
             message.replace("invalid socket address syntax", "needs an IP address and a port, as 127.0.0.1:7001");
+        let whole_number =
+            |message: String, name| message.replace(name, "expected a whole number that is not negative");
+        let message = ["expected usize", "expected u64"].into_iter().fold(message, whole_number);
         let Some(span) = error.span() else {
             return Error(format!("{}: the file as a whole: {message}", self.name));
         };

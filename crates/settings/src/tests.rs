@@ -256,5 +256,7 @@ fn a_character_that_only_looks_right_is_named() {
 #[test]
 fn a_long_or_misplaced_wait_of_bundles_is_refused_with_advice() {
     assert!(with("[timeouts]\nbundle_wait = '1s'").contains("100ms or less"));
+    assert!(with("[limits]\ndelegate_max = 33").contains("choose 0 to 32"));
+    assert!(with("[limits]\ndelegate_max = -1").contains("expected a whole number that is not negative"));
     assert!(with("[limits]\nbundle_wait = '1ms'").contains("it belongs to [timeouts]"));
 }

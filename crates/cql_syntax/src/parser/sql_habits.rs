@@ -14,6 +14,9 @@ const UNIQUE: &str =
 const DEFAULT: &str = "a column has no DEFAULT, and is null until it is written; give the value in each INSERT";
 const ROWS: &str = "an INSERT writes one row; put one INSERT for each row between BEGIN BATCH and APPLY BATCH";
 const NO_TABLE: &str = "a SELECT needs FROM and a table; to compute a value, write SELECT now() FROM system.local";
+const COLUMNS: &str = "an INSERT must list its columns; write INSERT INTO table (a, b) VALUES (1, 2)";
+const ALL_ROWS: &str = "a DELETE needs WHERE and a primary key; TRUNCATE removes all rows of a table";
+const LENGTH: &str = "a type has no length in CQL; write text, varchar or decimal without one";
 const PSQL: &str =
     "CQL has no commands that start with a backslash; write DESCRIBE TABLES, DESCRIBE KEYSPACES or DESCRIBE TABLE name";
 
@@ -42,6 +45,9 @@ impl Parser<'_> {
                 (context.open_brackets == 0).then_some(NO_TABLE)
             }
             "from" if self.is(Symbol::Comma) || self.has_word_ahead("join") => Some(JOIN),
+            "from" if is_at_end && context.is_delete && !follows("from") => Some(ALL_ROWS),
+            "into" if self.is_word("values") && context.open_brackets == 0 && !follows(")") => Some(COLUMNS),
+            "table" if self.is(Symbol::Open) && ["varchar", "text", "decimal"].into_iter().any(follows) => Some(LENGTH),
             "where" if self.is_word("or") => Some(OR),
             "values" if self.is(Symbol::Comma) && follows(")") && context.open_brackets == 0 => Some(ROWS),
             "table" if self.is_word("unique") || follows("unique") => Some(UNIQUE),
@@ -66,12 +72,14 @@ struct Context<'a> {
     clause: String,
     previous: &'a str,
     open_brackets: isize,
+    /// Whether the current statement is a DELETE.
+    is_delete: bool,
 }
 
 impl<'a> Context<'a> {
     fn before(text: &'a str, end: Token) -> Self {
-        const CLAUSES: [&str; 10] =
-            ["select", "from", "where", "if", "values", "table", "with", "using", "order", "limit"];
+        const CLAUSES: [&str; 11] =
+            ["select", "from", "into", "where", "if", "values", "table", "with", "using", "order", "limit"];
         let mut context = Self::default();
         let mut lexer = Lexer::new(text);
         while let Some(token) = lexer.next_token().ok().filter(|token| token.start < end.start) {
@@ -82,6 +90,7 @@ impl<'a> Context<'a> {
                 context.clause = slice.to_ascii_lowercase();
             }
             context.open_brackets += isize::from(slice == "(") - isize::from(slice == ")");
+            context.is_delete = slice.eq_ignore_ascii_case("delete") || (context.is_delete && slice != ";");
             context.previous = slice;
         }
         context
@@ -106,6 +115,9 @@ mod tests {
             ("CREATE TABLE t (k int PRIMARY KEY, e int DEFAULT 0)", DEFAULT),
             ("ALTER TABLE t ADD e int DEFAULT 0", DEFAULT),
             ("INSERT INTO t (k) VALUES (1), (2)", ROWS),
+            ("INSERT INTO k.t VALUES (1, 'a')", COLUMNS),
+            ("DELETE FROM k.t", ALL_ROWS),
+            ("CREATE TABLE t (k int PRIMARY KEY, a varchar(20))", LENGTH),
             ("SELECT now()", NO_TABLE),
             ("select 1;", NO_TABLE),
             (" \\dt", PSQL),

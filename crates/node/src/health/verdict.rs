@@ -230,7 +230,7 @@ impl Verdict {
         let (condition, detail) = match &facts.file_state {
             FileState::Applied => return,
             FileState::Invalid(why) => {
-                let detail = format!("node {own} could not start with its file; correct it, and reload: {why}");
+                let detail = format!("node {own} would not restart with its file; correct it, and reload: {why}");
                 (Condition::ConfigInvalid, detail)
             }
             FileState::NeedsRestart(keys) => {

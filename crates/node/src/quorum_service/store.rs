@@ -151,7 +151,13 @@ impl Stores {
         options.pending_max = options.pending_max.saturating_add(appended_at_once);
         let row_options = RowOptions { block_cache_bytes: memory.block_cache, ..config.row_options(dir, *owner) };
         journal::Disk::make_dir(&RealDisk, dir).map_err(text)?;
-        let log = VerifiedLog::read(&journal_dir, &options, Arc::new(RealDisk)).map_err(text)?;
+        let log = VerifiedLog::read(&journal_dir, &options, Arc::new(RealDisk)).map_err(|error| match error {
+            // The error's own advice, a rebuild of the whole node, is for the journal of Accord.
+            journal::Error::Corrupt { path, offset, reason, .. } => {
+                format!("{}: damage at byte {offset}: {reason}", path.display())
+            }
+            other => text(other),
+        })?;
         let stored =
             Tables::read(&row_options.rows_dir(), Verify::Newest).and_then(|tables| tables.position()).map_err(text)?;
         if stored > BytePosition::ZERO && !journal_dir.exists() {

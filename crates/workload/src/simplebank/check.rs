@@ -106,7 +106,8 @@ impl Found {
                 outside.count += 1;
                 if outside.examples.len() < EXAMPLES_MAX {
                     let (low, high) = (bounds.start(), bounds.end());
-                    outside.examples.push(format!("customer {id}: {balance:?} is not in {low}..={high}"));
+                    let found = balance.map_or_else(|| "null".to_owned(), |balance| balance.to_string());
+                    outside.examples.push(format!("customer {id}: {found} is not between {low} and {high}"));
                 }
             }
         }
