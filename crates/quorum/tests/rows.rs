@@ -1,6 +1,6 @@
 //! Two nodes with their rows in memory: batches that also write a transactional table, damaged rows and large ones.
 
-use cql_txn::by_timestamp::Executed;
+use cql_txn::by_timestamp::{Executed, Narrowing};
 use cql_txn::mode_change::plan_part;
 use cql_txn::{Action, Bound, CqlSemantics, Schema, Storage, decode_result};
 use protocol::message::EntryPosition;
@@ -41,6 +41,7 @@ fn schema() -> Schema {
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}",
         "CREATE TABLE k.q (p int PRIMARY KEY, v int, s text, l list<int>, texts list<text>) WITH transactional_mode = 'off'",
         "CREATE TABLE k.t (p int PRIMARY KEY, v int, l list<int>) WITH transactional_mode = 'full' AND keep_deletions = true",
+        "CREATE TABLE k.w (p int, c int, v int, s text, PRIMARY KEY (p, c)) WITH transactional_mode = 'off'",
     ] {
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
         let Action::Ddl(ddl) = prepared.action() else { panic!("{text} is no DDL") };
@@ -309,6 +310,26 @@ fn a_damaged_row_fails_reads_and_is_neither_purged_nor_spread() {
     assert_eq!(cluster.stores[0][key], intact);
     assert_eq!(cluster.stores[1][key].0[name], Format::merged(key.table, name, &damaged, value));
     assert!(Format.check(key.table, name, &cluster.stores[1][key].0[name]).is_err());
+}
+
+#[test]
+fn a_narrowed_read_repairs_a_deletion_before_it_returns_it() {
+    let mut cluster = Cluster::new(ClusterVersion::V6, None);
+    assert!(cluster.in_batch("UPDATE w SET v = 1 WHERE p = 1 AND c = 1"));
+    let before = cluster.stores[1].clone();
+    cluster.wait(1);
+    assert!(cluster.in_batch("DELETE FROM w WHERE p = 1"));
+    cluster.stores[1] = before;
+
+    let Bound { keys, body, .. } = cluster.bind("SELECT v FROM w WHERE p = 1");
+    let header_of = |cluster: &Cluster, node: usize| cluster.stores[node][&keys[0]].0.get(protocol::HEADER).cloned();
+    assert_ne!(header_of(&cluster, 1), header_of(&cluster, 0));
+    let Ok(RunStep::Read(mut queries)) = Run::new(body, keys.clone(), cluster.time(0), 0).step() else { panic!() };
+    let narrowing = Some(Box::new(Narrowing { lookup: None, columns: None }));
+    let query = Query { narrowing, ..queries.remove(0).1 };
+    let read = Submission::Read(keys[0].clone(), query, Consistency::ALL);
+    assert!(matches!(cluster.give(NODES[0], Input::Submit(1, read)), Some(Outcome::Found(_))));
+    assert_eq!(header_of(&cluster, 1), header_of(&cluster, 0));
 }
 
 /// Nodes with 150 kB for large reads, and the key and query of a row of `size` bytes.

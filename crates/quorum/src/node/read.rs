@@ -368,6 +368,33 @@ impl Coordinator {
         self.write(context, write, Quorums::all(stale.iter().copied().collect()), then);
     }
 
+    /// Returns the merged `answer` to a narrowed query once its header is repaired. The client reads the differing rows
+    /// again, but perhaps from other replicas, so that would not spread a deletion that it has seen here.
+    fn finish_narrowed(
+        &mut self,
+        context: &mut Context,
+        reading: &Reading,
+        mut answer: Answer,
+        answers: &[(NodeId, Answer)],
+    ) {
+        let header = Vec::from_iter(answer.entries.first().filter(|(name, _)| **name == *HEADER).cloned());
+        let holders = answers.iter().map(|(node, _)| *node).collect();
+        let unmet = reading.unmet_quorums(context, &answer, &holders);
+        // During a move, even the rows on which these replicas agree may have to be written to others.
+        if unmet.is_some() {
+            for (_, value) in &mut answer.entries[header.len()..] {
+                *value = Bytes::default();
+            }
+        }
+        let then = Then::Answer(reading.ticket, Outcome::Found(answer));
+        if let Some(quorums) = unmet.filter(|_| !header.is_empty()) {
+            let write = Write { key: reading.read.key.clone(), entries: header, is_relayed: true, auth: None };
+            return self.write(context, write, quorums, then);
+        }
+        let lacking = answers.iter().filter(|(_, own)| own.entries.first() != header.first());
+        self.write_back(context, reading, header.clone(), &Vec::from_iter(lacking.map(|(node, _)| *node)), then);
+    }
+
     /// Merges the differing answers of a full round.
     fn resolve(&mut self, context: &mut Context, id: u64, mut reading: Reading, is_over: bool) {
         let table = reading.read.key.table;
@@ -383,18 +410,12 @@ impl Coordinator {
         if !reading.is_hardened()
             && let Some(query) = &query
         {
-            let holders = answers.iter().map(|(node, _)| *node).collect();
             if query.narrowing.is_some() {
-                let mut answer = Answer::merge_narrowed(table, query, answers.iter().map(|(_, answer)| answer));
-                // During a move, even the rows on which these replicas agree may have to be written to others.
-                if reading.unmet_quorums(context, &answer, &holders).is_some() {
-                    for (_, value) in answer.entries.iter_mut().filter(|(name, _)| **name != *HEADER) {
-                        *value = Bytes::default();
-                    }
-                }
-                return context.out.push(Effect::Answer(ticket, Outcome::Found(answer)));
+                let answer = Answer::merge_narrowed(table, query, answers.iter().map(|(_, answer)| answer));
+                return self.finish_narrowed(context, &reading, answer, &answers);
             }
             let answer = Answer::merge(table, query, answers.iter().map(|(_, answer)| answer));
+            let holders = answers.iter().map(|(node, _)| *node).collect();
             if let Some(quorums) = reading.unmet_quorums(context, &answer, &holders) {
                 return self.spread(context, reading, answer, quorums);
             }
