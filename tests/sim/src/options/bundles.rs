@@ -3,6 +3,7 @@
 use super::{Generator, Language, Options, Overrides};
 use crate::checker::Rng;
 use crate::faults::{Fault, FaultClass, Planned, Tail};
+use crate::layout::Layout;
 use crate::world::stream;
 use protocol::{Mutant, NodeId};
 
@@ -58,7 +59,8 @@ impl Options {
         self.has_busy_workers = rng.percent(BUSY_PERCENT);
         self.has_encodings = rng.percent(ENCODINGS_PERCENT);
         self.has_delegates = overrides.mutant.map_or(rng.percent(DELEGATES_PERCENT), Mutant::is_of_delegation);
-        if self.has_delegates {
+        // A shard with one replica has no delegates, and the generator may have ruled out transactions across it.
+        if self.has_delegates && self.layout != Layout::PairAndSingle {
             self.multi_percent = self.multi_percent.max(SPANNING_PERCENT);
             self.txn_count = self.txn_count.max(3 * self.client_count);
         }
@@ -121,5 +123,22 @@ impl Options {
             return drawn;
         }
         up[stream(self.fault_end, tick / BURST_TICKS).index(up.len())]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delegates_add_no_transactions_across_a_shard_that_may_be_lost() {
+        let overrides = Overrides {
+            generator: Some(Generator::LostDisk),
+            layout: Some(Layout::PairAndSingle),
+            ..Overrides::default()
+        };
+        let runs = Vec::from_iter((1..50).map(|seed| Options::of_seed(seed, &overrides)));
+        assert!(runs.iter().any(|options| options.has_delegates));
+        assert!(runs.iter().all(|options| options.multi_percent == 0));
     }
 }
