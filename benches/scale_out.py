@@ -33,6 +33,8 @@ MESSAGE_GROUPS = {
     "background": ("Detector", "Time", "Cluster", "QuorumTables", "Close", "Settle", "Forget"),
 }
 IDLE_S = 4
+# A new cluster is idle only once it has garbage-collected the transactions of its start.
+SETTLE_S = 16
 CROWD = 640
 
 Args = argparse.Namespace
@@ -84,7 +86,7 @@ def messages(args: Args, results: Results) -> None:
         with ExitStack() as stack:
             bank = Bank(stack, args, size)
             bank.wait_stable()
-            time.sleep(IDLE_S)
+            time.sleep(SETTLE_S)
             before, began = bank.counts()["messages"], time.monotonic()
             time.sleep(IDLE_S)
             rate = (bank.counts()["messages"] - before) / (time.monotonic() - began) / size

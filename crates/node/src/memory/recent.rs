@@ -1,7 +1,8 @@
 //! The small blocks that a worker has freed last, for its next allocations.
 //!
 //! mimalloc fills the holes of one page after another. Rows and indexes leave holes all over the heap, so most blocks
-//! that it returns are not in the CPU's cache. The block that was freed last still is.
+//! that it returns are not in the CPU's cache. The block that was freed last still is. That saves about 4 % of the
+//! CPU time of the SimpleBank mix on three nodes, in alternating runs with and without the lists.
 
 #![expect(unsafe_code, reason = "the lists are linked through the free blocks")]
 
