@@ -160,7 +160,7 @@ pub struct Options {
     /// Whether workers are often busy, so that bundles wait for members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_busy_workers: bool,
-    /// Whether workers are always busy, and pass their bundles across replica sets to delegates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_delegates: bool,
     /// Whether messages and deltas pass through their encodings, and outcomes refer to their bodies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
