@@ -86,7 +86,7 @@ impl Survey {
     }
 
     /// The sets in which all replicas report no recent transaction, unless they are among the node's smallest. In a large
-    /// cluster that is the set of the metadata, which would cause most of an idle node's requests.
+    /// cluster that is the set of the metadata, which has up to nine replicas to ask.
     pub(super) fn large_idle_sets(&self) -> Vec<NodeSet> {
         let smallest = self.sets.iter().map(|set| set.replicas.nodes.len()).min().unwrap_or_default();
         let is_idle =

@@ -26,6 +26,10 @@ pub(in crate::machine) struct Serving {
 }
 
 impl Serving {
+    pub(super) fn has_requests(&self) -> bool {
+        !self.leases.is_empty()
+    }
+
     pub(super) fn has(&self, request: RequestId) -> bool {
         self.leases.contains_key(&request)
     }

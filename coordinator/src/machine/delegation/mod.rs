@@ -43,20 +43,16 @@ pub(super) struct Delegation {
     pub(super) delegated: Delegated,
     pub(super) serving: Serving,
     request_count: u64,
-    /// Internal requests that have not been answered.
-    open_count: usize,
 }
 
 impl Delegation {
     fn new_request(&mut self) -> RequestId {
         self.request_count += 1;
-        self.open_count += 1;
         RequestId(INTERNAL | self.request_count)
     }
 
     /// Forgets an internal request that will get no answer.
     pub(super) fn abandon(&mut self, request: RequestId) {
-        self.open_count -= 1;
         self.serving.abandon(request);
         self.delegated.abandon(request);
     }
@@ -65,11 +61,10 @@ impl Delegation {
 impl<H: Hooks> Coordinator<H> {
     /// Takes the answers to internal requests out of the turn's effects. Every phase thus treats those like any client.
     pub(super) fn take_internal_answers(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        if self.delegation.open_count > 0 {
+        if self.delegation.serving.has_requests() || self.delegation.delegated.has_searches() {
             let is_taken = |effect: &Effect| matches!(effect, Effect::Answer { request, .. } if is_internal(*request));
             for effect in Vec::from_iter(out.extract(is_taken)) {
                 let Effect::Answer { request, txn_id, outcome, .. } = effect else { continue };
-                self.delegation.open_count -= 1;
                 if self.delegation.serving.has(request) {
                     self.delegation.serving.on_answer(request, txn_id, outcome);
                 } else {

@@ -71,6 +71,10 @@ impl Delegated {
         self.due
     }
 
+    pub(super) fn has_searches(&self) -> bool {
+        !self.searches.is_empty()
+    }
+
     pub(super) fn abandon(&mut self, request: RequestId) {
         self.searches.remove(&request);
     }
