@@ -3,7 +3,9 @@
 use cql_txn::by_timestamp::{CellChange, PartitionChange};
 use protocol::{Bytes, Key, Micros, NodeId, Now, Span};
 use quorum::hardened::envelope::{entry, envelopes};
-use quorum::hardened::{Crypto, Mode, Mutant, Operation, Options, Progress, SharedAnswers, Sharing, Verifier};
+use quorum::hardened::{
+    Crypto, Draft, Member, Mode, Mutant, Operation, Options, Progress, SharedAnswers, Sharing, Verifier,
+};
 use quorum::message::{Form, Message, Reply, Request, Response, Statement, Status, Write};
 use quorum::{Answer, Done, Effect, Input, Node, Query};
 use sim::hardened::{Setup, Store};
@@ -317,4 +319,30 @@ fn a_proxy_empties_shared_answers() {
 #[test]
 fn a_proxy_empties_shared_answers_and_their_digests() {
     assert_only_the_mutant_fails(Mutant::SharedDigestsUnchecked, |mutant| accepts_emptied_answers(mutant, true));
+}
+
+/// A proxy that verifies with the old policy would store evidence against the replica.
+#[test]
+fn a_replica_whose_key_is_replaced_during_a_write_does_not_acknowledge_it_with_the_new_key() {
+    let options = Options { mode: Mode::PublicKey, proxy_verifies: true, ..Options::default() };
+    let mut script = Script::with_options(4, None, options);
+    let mut write = script.write();
+    let Request::Write { write, .. } = script.request(&mut write) else { panic!("not a write") };
+
+    let (old, new_secrets) = (Setup::new(4, 4, options).policy, Setup::node_secrets(NodeId(4)));
+    let member = Member { keys: new_secrets.public_keys().encode().into(), ..old.members()[&NodeId(1)].clone() };
+    let mut draft = Draft::after(&old);
+    draft.set_member(NodeId(1), member).unwrap();
+    let new = draft.sign(Setup::admin()).unwrap();
+
+    let (node, _) = &mut script.replicas[1];
+    let mut effects = Vec::new();
+    node.step(NOW, Input::Message(NodeId(0), Message::Write { id: 0, write }), &mut effects);
+    let Some(Effect::Write(ticket, ..)) = effects.pop() else { panic!("the write is refused") };
+    node.add_secrets(new_secrets.clone());
+    node.step(NOW, Input::Message(NodeId(0), Message::Policy(new.signed().clone())), &mut effects);
+    assert_eq!(node.secrets().unwrap().public_keys(), new_secrets.public_keys());
+    node.step(NOW, Input::Done(ticket, Done::Stored), &mut effects);
+    let Some(Effect::Send(_, Message::Response { response, .. })) = effects.pop() else { panic!("no response") };
+    assert_eq!(response.statement.status, Status::Outdated);
 }

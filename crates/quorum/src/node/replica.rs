@@ -437,8 +437,9 @@ pub(super) fn respond(context: &mut Context, pending: &Pending, mut statement: S
     let outgoing = |statement, data| Outgoing { slice, origin, is_direct, response: Response { statement, data } };
     if let Some((Audience { client, version, request }, policy)) = pending.audience.zip(context.policy.as_ref()) {
         let rules = policy.rules(pending.table);
-        // The table was dropped while the store worked, or writes that the client counts on may have become void.
-        if rules.is_none_or(|rules| statement.digest.is_some() && rules.version != version) {
+        // The rules have changed while the store worked. Writes that the client counts on may have become void, or this
+        // node may have new keys, and a proxy with the old policy would take its signature for a forgery.
+        if rules.is_none_or(|rules| statement.status == Status::Ok && rules.version != version) {
             statement = Statement::bare(statement.node, Status::Outdated);
             data = None;
         }
