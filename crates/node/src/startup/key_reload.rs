@@ -5,8 +5,8 @@ use crate::links::Dialler;
 use crate::lock::lock;
 use crate::quorum_service::QuorumService;
 use crate::setup::{read_key, read_secrets};
-use auth::NodeSecrets;
 use auth::keygen::parse_identity;
+use auth::{IdentityRecord, NodeSecrets};
 use protocol::NodeId;
 use settings::Config;
 use std::rc::Rc;
@@ -30,12 +30,10 @@ pub(super) async fn run(config: Arc<Config>, dialler: Rc<Dialler>, quorum: Rc<Qu
         let shared = (Arc::clone(&config), Arc::clone(&dialler.endpoint), Arc::clone(&quorum.identities));
         let files = spawn_blocking(move || {
             let (config, endpoint, identities) = shared;
-            (reload(&config, &endpoint), identities.save())
+            (read_newer(&config, &endpoint), identities.save())
         });
-        let Ok((reloaded, saved)) = files.await else { return };
-        if let Ok(Some(secrets)) = &reloaded {
-            quorum.add_secrets(secrets);
-        }
+        let Ok((newer, saved)) = files.await else { return };
+        let reloaded = newer.and_then(|newer| newer.map_or(Ok(()), |keys| adopt(&dialler.endpoint, &quorum, &keys)));
         if revision != dialler.endpoint.revision() {
             revision = dialler.endpoint.revision();
             dialler.retry_unopened();
@@ -62,8 +60,8 @@ pub(super) async fn run(config: Arc<Config>, dialler: Rc<Dialler>, quorum: Rc<Qu
     }
 }
 
-/// Returns the node's keys if its files had a newer identity.
-fn reload(config: &Config, endpoint: &Endpoint) -> Result<Option<NodeSecrets>, String> {
+/// Returns the node's identity and keys if its files have a newer identity.
+fn read_newer(config: &Config, endpoint: &Endpoint) -> Result<Option<(IdentityRecord, NodeSecrets)>, String> {
     let id = NodeId(endpoint.own());
     let Some(own) = endpoint.ring().own_identity() else { return Ok(None) };
     // The file may be half copied. A cluster in one process has none.
@@ -74,10 +72,21 @@ fn reload(config: &Config, endpoint: &Endpoint) -> Result<Option<NodeSecrets>, S
         }
         return Ok(None);
     };
-    let kept = |error: &dyn std::fmt::Display| format!("cannot use the new identity, so the old one stays: {error}");
-    let secrets = read_secrets(config, id).map_err(|error| kept(&error))?;
-    endpoint.adopt(&record, secrets.clone()).map_err(|error| kept(&error))?;
+    let secrets = read_secrets(config, id).map_err(|error| old_stays(&error))?;
+    Ok(Some((record, secrets)))
+}
+
+/// Once the endpoint has the keys, `accordd keys` publishes a policy that names them. The hardened tables therefore get
+/// them in the same step, or the node would sign with keys that the policy has retired.
+fn adopt(endpoint: &Endpoint, quorum: &QuorumService, keys: &(IdentityRecord, NodeSecrets)) -> Result<(), String> {
+    let (record, secrets) = keys;
+    endpoint.adopt(record, secrets.clone()).map_err(|error| old_stays(&error))?;
+    quorum.add_secrets(secrets);
     let claims = record.claims();
     info!("loaded key {} of this node; its identity expires at {}", claims.key_number(), tls::date(claims.not_after));
-    Ok(Some(secrets))
+    Ok(())
+}
+
+fn old_stays(error: &dyn std::fmt::Display) -> String {
+    format!("cannot use the new identity, so the old one stays: {error}")
 }
