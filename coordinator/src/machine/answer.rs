@@ -141,6 +141,11 @@ impl Subject {
     /// waiting.
     pub(super) fn preempted<H: Hooks>(&mut self, env: &mut Env<'_, H>) -> Transition {
         env.note(Note::Preempted);
+        // The higher ballot may be as old as the wait, and its owner gone. Other recoveries wait for this one in turn, so
+        // a back-off here would be paid for each link of that chain.
+        if std::mem::take(&mut self.has_waited_long) {
+            return self.restart(env);
+        }
         // Two recoveries that outbid each other at once would never finish.
         let skips_backoff = env.hooks.mutant(Mutant::NoBackOff) && !self.ballot.is_zero();
         if skips_backoff && let Some(step) = self.begin_recovery(env) {
@@ -171,6 +176,7 @@ impl Subject {
             return None;
         }
         self.ballot = ballot;
+        self.has_waited_long = false;
         Some(Transition::Enter(Phase::Recover(Recovering::start(self, env))))
     }
 

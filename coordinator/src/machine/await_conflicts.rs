@@ -90,6 +90,7 @@ impl Awaiting {
         if !self.waits.is_empty() {
             return Transition::Stay;
         }
+        subject.has_waited_long = self.attempt > 1;
         match std::mem::replace(&mut self.then, AfterAwait::ProposeAtId(Deps::NONE)) {
             AfterAwait::ProposeAtId(deps) => {
                 env.note(Note::Recovery(RecoveryBranch::AwaitedThenProposed));

@@ -46,6 +46,8 @@ pub(super) struct Subject {
     /// The highest promised ballot seen in any reply.
     pub(super) highest_promise: Ballot,
     pub(super) restarts: u32,
+    /// Whether the recovery has waited for conflicts for longer than a round's timeout at this ballot.
+    pub(super) has_waited_long: bool,
     /// Whether the transaction holds admission slots at its keys and at the node.
     pub(super) holds_slots: bool,
     /// Whether this is the retry of an invalidated transaction.
@@ -84,6 +86,7 @@ impl Subject {
             known_at: None,
             highest_promise: Ballot::ZERO,
             restarts: 0,
+            has_waited_long: false,
             holds_slots: false,
             is_retry: false,
             is_early_check: false,

@@ -243,6 +243,29 @@ fn earlier_conflict_is_awaited_then_proposed_at_the_id() {
 }
 
 #[test]
+fn a_recovery_that_is_outbid_after_a_long_wait_starts_again_once() {
+    let mut stage = awaiting();
+    assert!(stage.wait(stage.config.rpc_timeout).sends("RecoverAwait"));
+    assert!(stage.reply(3, verdict(id(3), AwaitVerdict::Accept, 1)).sends("Accept"));
+    let done = stage.proposal(1, AcceptOutcome::RejectedBallot, Deps::NONE);
+    assert_eq!(done.verb().name(), "BeginRecovery");
+    assert!(done.verb().ballot() > stage.ballot);
+
+    stage.ballot = done.verb().ballot();
+    assert!(after_promises(&mut stage, voted(&[]), voted(&[])).sends("Accept"));
+    let done = stage.proposal(1, AcceptOutcome::RejectedBallot, Deps::NONE);
+    assert!(done.notes(Note::Preempted) && done.sent().is_empty(), "two recoveries would outbid each other forever");
+}
+
+#[test]
+fn a_recovery_that_is_outbid_after_a_short_wait_backs_off() {
+    let mut stage = awaiting();
+    assert!(stage.reply(3, verdict(id(3), AwaitVerdict::Accept, 1)).sends("Accept"));
+    let done = stage.proposal(1, AcceptOutcome::RejectedBallot, Deps::NONE);
+    assert!(done.notes(Note::Preempted) && done.sent().is_empty());
+}
+
+#[test]
 fn reject_verdict_invalidates() {
     let mut stage = awaiting();
     let done = stage.reply(3, verdict(id(3), AwaitVerdict::Reject, 1));
