@@ -17,6 +17,7 @@ const NO_TABLE: &str = "a SELECT needs FROM and a table; to compute a value, wri
 const COLUMNS: &str = "an INSERT must list its columns; write INSERT INTO table (a, b) VALUES (1, 2)";
 const ALL_ROWS: &str = "a DELETE needs WHERE and a primary key; TRUNCATE removes all rows of a table";
 const LENGTH: &str = "a type has no length in CQL; write text, varchar or decimal without one";
+const QUOTES: &str = "double quotes enclose a name; write a text value in single quotes, as in 'text'";
 const PSQL: &str =
     "CQL has no commands that start with a backslash; write DESCRIBE TABLES, DESCRIBE KEYSPACES or DESCRIBE TABLE name";
 
@@ -30,6 +31,9 @@ impl Parser<'_> {
     pub(super) fn explain(&self, text: &str, error: Error) -> Error {
         if error.class != Class::Syntax || error.at != self.token.at {
             return error;
+        }
+        if self.token.kind == Kind::QuotedName && error.message.starts_with("a value expected") {
+            return Error::syntax(error.at, QUOTES);
         }
         match self.advice(&Context::before(text, self.token)) {
             Some(advice) => Error::syntax(error.at, advice),
@@ -118,6 +122,8 @@ mod tests {
             ("INSERT INTO k.t VALUES (1, 'a')", COLUMNS),
             ("DELETE FROM k.t", ALL_ROWS),
             ("CREATE TABLE t (k int PRIMARY KEY, a varchar(20))", LENGTH),
+            ("INSERT INTO t (k, v) VALUES (1, \"a\")", QUOTES),
+            ("SELECT * FROM t WHERE k = \"a\"", QUOTES),
             ("SELECT now()", NO_TABLE),
             ("select 1;", NO_TABLE),
             (" \\dt", PSQL),
