@@ -6,10 +6,17 @@ use client::{Answer, PATH_KEY, Response};
 
 use crate::escape::escape;
 
+/// Only the response to a local read has this key.
+const SNAPSHOT_AGE_KEY: &str = "accord.snapshot_age_ms";
+
 /// Formats a footer such as `(2 rows) fast path, 1.234 ms`. `earlier` counts the rows of previous pages.
 pub(crate) fn line(response: &Response, earlier: usize, took: Duration) -> String {
     let path = response.payload.text(PATH_KEY).filter(|path| !path.is_empty());
-    let path = path.map_or_else(String::new, |path| format!("{} path, ", escape(path)));
+    let path = match (response.payload.text(SNAPSHOT_AGE_KEY), path) {
+        (Some(age), _) => format!("local read, {} ms old, ", escape(age)),
+        (None, Some(path)) => format!("{} path, ", escape(path)),
+        (None, None) => String::new(),
+    };
     let branches = response.branches();
     let what = match (&response.answer, branches.as_deref()) {
         (Answer::Void, Some([])) => "condition not met".to_owned(),
@@ -57,6 +64,13 @@ mod tests {
         let payload = Payload::default().with(PATH_KEY, b"fast".to_vec());
         let response = Response { answer: Answer::Void, payload, warnings: Vec::new() };
         assert_eq!(line(&response, 0, Duration::from_micros(1500)), "ok  fast path, 1.500 ms\n");
+    }
+
+    #[test]
+    fn footer_shows_the_age_of_a_local_read() {
+        let payload = Payload::default().with(PATH_KEY, b"ephemeral".to_vec()).with(SNAPSHOT_AGE_KEY, b"120".to_vec());
+        let response = Response { answer: Answer::Void, payload, warnings: Vec::new() };
+        assert_eq!(line(&response, 0, Duration::ZERO), "ok  local read, 120 ms old, 0.000 ms\n");
     }
 
     #[test]
