@@ -3,6 +3,7 @@
 //! Exit code 0 means success, 1 a failure, and 2 invalid arguments or configuration. Some sub-commands define other
 //! codes in their help.
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use node::Error;
 use std::process::ExitCode;
@@ -83,7 +84,7 @@ enum Command {
 
 /// Parses the command line and runs its sub-command.
 pub fn main() -> ExitCode {
-    let matches = crate::help::grouped(Line::command()).get_matches();
+    let matches = crate::help::grouped(Line::command()).try_get_matches().unwrap_or_else(|error| advise(error).exit());
     let line = Line::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run(&line.command) {
         Ok(code) => ExitCode::from(code),
@@ -92,6 +93,18 @@ pub fn main() -> ExitCode {
             ExitCode::from(error.exit_code())
         }
     }
+}
+
+/// Other clients have `--host` and `--port`. For `--port`, clap would suggest `--protocol`.
+fn advise(mut error: clap::Error) -> clap::Error {
+    if matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::String(given)) if given == "--port" || given == "--host")
+    {
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::Usage);
+        let tip = "a command that connects to a node takes its address as '--contact HOST:PORT'";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
 }
 
 fn run(command: &Command) -> Result<u8, Error> {
@@ -156,6 +169,14 @@ mod tests {
     fn status_asks_the_first_node_of_dev_by_default() {
         let line = Line::try_parse_from(["accordd", "status"]).expect("it needs no option");
         assert!(matches!(line.command, Command::Status(args) if args.contacts == ["127.0.0.1:9042"]));
+    }
+
+    #[test]
+    fn the_options_of_other_clients_point_to_the_contact() {
+        for option in ["--port", "--host", "--port=9042"] {
+            let message = advise(Line::try_parse_from(["accordd", "cql", option]).expect_err(option)).to_string();
+            assert!(message.contains("--contact HOST:PORT") && !message.contains("--protocol"), "{message}");
+        }
     }
 
     #[test]
