@@ -41,9 +41,12 @@ impl Unnamed {
             operation.node == node && operation.body == *body && known.is_none_or(|number| operation.number == number)
         };
         let of_kind = self.operations.iter().position(|operation| fits(operation) && operation.kind == id.kind());
-        let at = of_kind.or_else(|| self.operations.iter().position(fits))?;
+        // A near read at the node's own store has ended before its message is seen here.
+        let is_ephemeral = id.kind() == TxnKind::EphemeralRead;
+        let near = self.operations.iter().position(|operation| fits(operation) && operation.is_near && is_ephemeral);
+        let at = near.or(of_kind).or_else(|| self.operations.iter().position(fits))?;
         self.claimed.insert(id);
-        if id.kind() == TxnKind::EphemeralRead && std::mem::take(&mut self.operations[at].is_near) {
+        if is_ephemeral && std::mem::take(&mut self.operations[at].is_near) {
             return Some(self.operations[at].number);
         }
         Some(self.operations.remove(at).number)
@@ -79,5 +82,20 @@ mod tests {
             unnamed.add(node, number, TxnKind::Read, body.clone());
         }
         assert_eq!(unnamed.claim(node, id(4, TxnKind::Read), &body, Some(5)), Some(5));
+    }
+
+    #[test]
+    fn equal_near_reads_each_keep_their_operation_for_a_second_id() {
+        let (node, body) = (NodeId(1), Blob::default());
+        let id = |hlc, kind| TxnId::new(Epoch(1), Hlc(hlc), node, TxnShape { kind, ..TxnShape::default() });
+        let mut unnamed = Unnamed::default();
+        for number in [1, 2] {
+            unnamed.add(node, number, TxnKind::Read, body.clone());
+            unnamed.allow_near_read();
+        }
+        for number in [1, 2] {
+            assert_eq!(unnamed.claim(node, id(number.into(), TxnKind::EphemeralRead), &body, None), Some(number));
+        }
+        assert_eq!(unnamed.claim(node, id(3, TxnKind::Read), &body, Some(1)), Some(1));
     }
 }
