@@ -92,6 +92,9 @@ class Kubelet:
         assert template["image"] == self.image.name, template["image"]
         env = {"KUBERNETES_SERVICE_HOST": self.api.host, "KUBERNETES_SERVICE_PORT": str(PORT)}
         for variable in template.get("env", []):
+            if "value" in variable:
+                env[variable["name"]] = variable["value"]
+                continue
             label = variable["valueFrom"]["fieldRef"]["fieldPath"].split("'")[1]
             env[variable["name"]] = document["metadata"]["labels"][label]
         volumes = {volume["name"]: self.write_volume(document, volume) for volume in spec["volumes"]}
