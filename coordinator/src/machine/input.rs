@@ -70,7 +70,7 @@ pub enum CoordinatorInput {
         /// The reply.
         reply: Reply,
     },
-    /// The result of a [`Computation`].
+    /// The result of a [`super::Computation`].
     Executed {
         /// The transaction.
         txn_id: TxnId,
