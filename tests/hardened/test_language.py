@@ -16,7 +16,9 @@ COLUMNS = """(p int, c int, d int, v int, z set<int> STATIC, s set<text>, l list
     PRIMARY KEY (p, c, d)) WITH CLUSTERING ORDER BY (c ASC, d DESC)"""
 SCHEMA = [f"CREATE KEYSPACE w {REPLICATION}", "CREATE TYPE w.point (x int, y int)"]
 VARIANTS = {"t": "{}", "cells": "{'sign': 'column', 'resolve': 'client'}", "pk": "{'mode': 'pk'}"}
-NO_HINTS = '[quorum]\nhint_window = "0s"'
+# A replica creates its store during its first write, which can outlast the default timeout on busy cores.
+PATIENT = '[quorum]\ntimeout = "8s"'
+NO_HINTS = f'{PATIENT}\nhint_window = "0s"'
 PARTITIONS = 12
 
 ROW = "WHERE p = 1 AND c = 1 AND d = 1"
@@ -81,7 +83,7 @@ def results(session: Session, table: str, page: int = 5000) -> list[Rows]:
 
 
 class LanguageTest(FourNodesTest):
-    def begin_wide(self, settings: str = "") -> FourNodes:
+    def begin_wide(self, settings: str = PATIENT) -> FourNodes:
         nodes = self.begin(settings)
         for node in NODES:
             nodes.wait_for(node, "/metrics", "accordd_cluster_version 6")

@@ -17,6 +17,7 @@ use format::CaseFile;
 use run::Runner;
 use settings::Config;
 use std::path::Path;
+use std::time::Duration;
 
 fn has_wanted_case(path: &Path) -> bool {
     let file = std::fs::read_to_string(path).ok().and_then(|text| CaseFile::parse(&text).ok());
@@ -28,7 +29,10 @@ fn has_wanted_case(path: &Path) -> bool {
 async fn check_third_of_files(index: usize) {
     assert!(files::case_files().iter().any(|file| has_wanted_case(file)), "CONFORMANCE_CASE matches no case");
     let dir = TempDir::new("conformance");
-    let cluster = three_nodes(&dir, Config::default()).await;
+    let mut config = Config::default();
+    // A replica creates its store during its first write, which can outlast the default timeout on busy cores.
+    config.quorum.timeout = Duration::from_secs(8);
+    let cluster = three_nodes(&dir, config).await;
     let runner = Runner::new(cluster.contacts());
     let mut results = Vec::new();
     for file in files::case_files().into_iter().skip(index).step_by(3) {
