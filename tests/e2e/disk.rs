@@ -112,7 +112,9 @@ async fn count(connection: &Connection, ids: impl Iterator<Item = i64>) -> usize
 #[tokio::test]
 #[ignore = "needs Linux and permission to mount a tmpfs"]
 async fn node_with_a_full_disk_refuses_writes_and_resumes_automatically() {
-    let mut processes = Processes::prepare("disk-full");
+    // A node that cannot store a new epoch refuses reads too, so the electorate must not change while the disk is full.
+    let mut processes =
+        Processes::prepare_with("disk-full", 3, |config| config.cluster.fence_after = Duration::from_secs(3600));
     shrink_segments(&processes);
     let data = data_of(&processes, 1);
     let disk = SmallDisk::mount(&data, "256m");
@@ -120,6 +122,7 @@ async fn node_with_a_full_disk_refuses_writes_and_resumes_automatically() {
     processes.start_all().await;
     let (well, full) = (processes.connect(0).await, processes.connect(1).await);
     make_table(&well).await;
+    processes.wait_stable(&["normal"; 3]).await;
     disk.fill();
 
     // Node 2 uses up its preallocated space and then refuses writes. The other nodes continue.
