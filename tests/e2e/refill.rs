@@ -33,7 +33,8 @@ async fn run(connection: &Connection, text: &str) -> usize {
 /// Repeats a write that times out, because a replica creates its store during the first one.
 async fn insert(connection: &Connection, ids: Range<usize>) {
     for id in ids {
-        let (text, deadline) = (format!("INSERT INTO k.t (id) VALUES ({id})"), Instant::now() + WAIT_TIMEOUT);
+        let text = format!("INSERT INTO k.t (id) VALUES ({id})");
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while let Err(why) = attempt(connection, Consistency::Quorum, &text).await {
             assert!(why.contains("WriteTimeout") && Instant::now() < deadline, "{why}");
         }

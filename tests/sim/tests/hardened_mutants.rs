@@ -329,7 +329,8 @@ fn a_replica_whose_key_is_replaced_during_a_write_does_not_acknowledge_it_with_t
     let mut write = script.write();
     let Request::Write { write, .. } = script.request(&mut write) else { panic!("not a write") };
 
-    let (old, new_secrets) = (Setup::new(4, 4, options).policy, Setup::node_secrets(NodeId(4)));
+    let old = Setup::new(4, 4, options).policy;
+    let new_secrets = Setup::node_secrets(NodeId(4));
     let member = Member { keys: new_secrets.public_keys().encode().into(), ..old.members()[&NodeId(1)].clone() };
     let mut draft = Draft::after(&old);
     draft.set_member(NodeId(1), member).unwrap();

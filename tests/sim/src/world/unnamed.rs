@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn equal_near_reads_each_keep_their_operation_for_a_second_id() {
-        let (node, body) = (NodeId(1), Blob::default());
+        let node = NodeId(1);
+        let body = Blob::default();
         let id = |hlc, kind| TxnId::new(Epoch(1), Hlc(hlc), node, TxnShape { kind, ..TxnShape::default() });
         let mut unnamed = Unnamed::default();
         for number in [1, 2] {
