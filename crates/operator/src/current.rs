@@ -3,10 +3,16 @@
 use crate::Administrator;
 use crate::links::Answered;
 use node::Error;
-use protocol::NodeId;
+use protocol::{ClusterVersion, NodeId};
 use quorum::hardened::{CurrentKeys, Draft, IdentityReports, Member, Policy, Survey};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long the first policy waits for cluster version 6. New nodes attest to it only once they have reached each other.
+const VERSION_WAIT: Duration = Duration::from_secs(10);
+const VERSION_POLL_PERIOD: Duration = Duration::from_millis(200);
 
 /// What the members have said about their policy and identities.
 pub struct Current<'a> {
@@ -22,6 +28,28 @@ fn unchanged(why: String) -> Error {
 impl Administrator<'_> {
     /// Finds the last published policy, or `saved` if that is newer, and the newest identities.
     pub async fn fetch(&self, saved: Option<Arc<Policy>>) -> Result<Current<'_>, Error> {
+        let mut current = self.fetch_once(saved).await?;
+        if self.awaits_version(&current.keys.survey) {
+            eprintln!("waiting up to {} s for the nodes to reach cluster version 6", VERSION_WAIT.as_secs());
+        }
+        let deadline = Instant::now() + VERSION_WAIT;
+        let mut is_late = false;
+        while !is_late && self.awaits_version(&current.keys.survey) {
+            sleep(VERSION_POLL_PERIOD).await;
+            is_late = Instant::now() >= deadline;
+            current = self.fetch_once(None).await?;
+        }
+        Ok(current)
+    }
+
+    /// Whether a first policy could not yet follow the sites of the configuration.
+    fn awaits_version(&self, survey: &Survey) -> bool {
+        let has_sites = BTreeSet::from_iter(node::configured_sites(self.config).into_values()).len() > 1;
+        let is_held = self.config.held_version().is_some_and(|held| held < ClusterVersion::V6);
+        has_sites && !is_held && survey.newest().is_none() && !survey.allows_placement()
+    }
+
+    async fn fetch_once(&self, saved: Option<Arc<Policy>>) -> Result<Current<'_>, Error> {
         let mut known = saved;
         loop {
             let (reports, survey) =
