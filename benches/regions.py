@@ -8,6 +8,7 @@ import asyncio
 import itertools
 import os
 import statistics
+import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import ExitStack
@@ -204,10 +205,24 @@ def plot(results: Results) -> str:
     return "\n".join([head, f'<rect {size} fill="white"/>', *shapes, "</svg>\n"])
 
 
+def brief(results: Results) -> str:
+    """For the first skew and number of clients, the round trips in region a and in region c."""
+    layouts, skews, names = (list(dict.fromkeys(key[part] for key in results)) for part in range(3))
+
+    def cell(layout: str, name: str) -> str:
+        near, _, third = results[layout, skews[0], name][0]
+        return f"{near:.2f}/{third:.2f}"
+
+    rows = ([name, *(cell(layout, name) for layout in layouts)] for name in names)
+    return markdown.table(["Round trips", *layouts], rows)
+
+
 async def measure(args: argparse.Namespace) -> None:
     results: Results = {}
     others = []
-    print(markdown.head("Layout", "Skew", "Statement", *(f"{count} in a; b; c" for count in args.clients)))
+    details = sys.stderr if args.brief else sys.stdout
+    head = markdown.head("Layout", "Skew", "Statement", *(f"{count} in a; b; c" for count in args.clients))
+    print(head, file=details)
     for layout, skew in itertools.product(args.layouts, args.skews):
         with ExitStack() as stack:
             trial = Trial(Sandbox(stack, args.binary), LAYOUTS[layout], skew, args.seconds)
@@ -217,11 +232,13 @@ async def measure(args: argparse.Namespace) -> None:
             for name in REQUESTS:
                 found = results[layout, skew, name] = [await trial.round_trips(name, count) for count in args.clients]
                 cells = ("; ".join(f"{trips:.2f}" for trips in of_regions) for of_regions in found)
-                print(markdown.row(layout, f"{skew} ms", name, *cells), flush=True)
+                print(markdown.row(layout, f"{skew} ms", name, *cells), file=details, flush=True)
             age = await trial.median_age_ms(1)
             others.append([layout, f"{skew} ms", f"{age:.0f} ms", f"{fast:.0%}", f"{other:.2f}", *copies])
     heads = ("Age of a local read", "Fast path of a hot key", "Write beside it", "Copies", "Copies, quorum table")
-    print(f"\n{markdown.table(('Layout', 'Skew', *heads), others)}")
+    print(f"\n{markdown.table(('Layout', 'Skew', *heads), others)}", file=details)
+    if args.brief:
+        print(brief(results))
     args.plot.parent.mkdir(exist_ok=True)
     args.plot.write_text(plot(results))
 
@@ -234,6 +251,7 @@ def main() -> None:
     parser.add_argument("--clients", nargs="+", type=integer(1), default=[1, 64], help="in one region at a time")
     parser.add_argument("--seconds", type=integer(1), default=2, help="of each run")
     parser.add_argument("--plot", type=Path, default=Path("target/regions.svg"), help="where the figure goes")
+    parser.add_argument("--brief", action="store_true", help="print one small table, and the others to stderr")
     asyncio.run(measure(parser.parse_args()))
 
 

@@ -32,6 +32,8 @@ async def start(stack: ExitStack, args: argparse.Namespace) -> list[Server]:
     # The client follows a limited number of pages.
     page_size = int(PAGE_SIZE * max(1, args.scale / 4))
     servers: list[Server] = [await start_accordd(stack, path, args.nodes, args.mode, page_size) for path in args.binary]
+    if len(servers) == 1:
+        servers[0].name = "accordd"
     if "cassandra" in args.others:
         servers.append(await start_cassandra(stack, folder("cassandra"), args.nodes, page_size))
     if "postgres" in args.others:
