@@ -25,6 +25,41 @@ def losses(simplebank: str, tpcc: str) -> str:
     return markdown.table(["accordd is slower at", "than", "Ratio of the throughputs"], lost) if lost else ""
 
 
+def queries(results: str) -> str:
+    rows = list(markdown.parse(results)["CPU time in ms"].values())
+    _, own, *others = rows[0]
+
+    def ms(cell: str) -> float:
+        return float(cell.partition(" ")[0].replace(",", ""))
+
+    def rounded(ratio: float) -> str:
+        """The cells have few digits."""
+        return f"{float(f'{ratio:.2g}'):g}"
+
+    lines = []
+    for other in others:
+        ratios = [ms(cells[own]) / ms(cells[other]) for cells in rows if cells[other]]
+        lost = sum(ratio > 1 for ratio in ratios)
+        lines.append(
+            f"Against {other}, accordd takes {rounded(min(ratios))} to {rounded(max(ratios))} times the CPU time, "
+            f"and loses {lost} of {len(ratios)} queries."
+        )
+    return "**Queries.** " + "\n  ".join(lines)
+
+
+def regions(results: str) -> str:
+    rows = markdown.parse(results)["Round trips"]
+
+    def span(statement: str) -> str:
+        trips = sorted(float(part) for cell in rows[statement].values() for part in cell.split("/"))
+        return f"{trips[0]:.2f}" if trips[0] == trips[-1] else f"{trips[0]:.2f} to {trips[-1]:.2f}"
+
+    return (
+        f"**Three regions.** A write takes {span('write')} round trips to the nearest majority, "
+        f"a strict read {span('strict read')}, and a local read {span('local read')}."
+    )
+
+
 def scaling(results: str) -> str:
     rows = markdown.parse(results)["Of linear"]
     six, twelve = (rows[f"{size} nodes, mix"]["peak"].partition(" (")[0] for size in (6, 12))
@@ -54,7 +89,13 @@ def stability(results: str) -> str:
 
 def summary(results: dict[str, str]) -> str:
     """`results` has the tables of each section. A section without any has no headline."""
-    sentences = {"scale-out": scaling, "sick-node": sick_node, "stability": stability}
+    sentences = {
+        "queries": queries,
+        "regions": regions,
+        "scale-out": scaling,
+        "sick-node": sick_node,
+        "stability": stability,
+    }
     points = [f"- {sentence(results[name])}" for name, sentence in sentences.items() if results.get(name)]
     parts = [comparison(results["compare"]), losses(results["compare"], results["tpcc"]), "\n".join(points)]
     return "\n\n".join(part for part in parts if part)

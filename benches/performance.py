@@ -1,6 +1,6 @@
 """Measures docs/reference/performance.md again, and rewrites its tables, its plots and the README's headlines.
 
-It runs the commands that the page shows. That takes about 90 minutes, and needs an idle machine with the programs that
+It runs the commands that the page shows. That takes about two hours, and needs an idle machine with the programs that
 benches/README.md lists.
 """
 
@@ -72,8 +72,8 @@ def tables_of(command: str, binary: Path) -> str:
 def measure(name: str, commands: list[str], binary: Path) -> None:
     results = "\n\n".join(tables_of(command, binary) for command in commands)
     if name == "compare":
-        # This report also has the conditions, such as whether Cassandra was warm.
-        results = COMPARED.with_suffix(".md").read_text()
+        # This report also has the conditions, such as whether Cassandra was warm. The page omits its last table.
+        results = COMPARED.with_suffix(".md").read_text().partition("| Per transaction |")[0]
         shutil.copy(COMPARED.with_suffix(".svg"), ROOT / "docs/figures")
     PAGE.write_text(with_results(PAGE.read_text(), name, results))
 

@@ -168,6 +168,12 @@ class PerformancePageTest(unittest.TestCase):
         rows = headlines.losses(bank, tpcc).splitlines()[2:]
         self.assertEqual(rows, ["| audit | B | 0.75 |", "| TPC-C (not audited), 1 warehouse | C | 0.75 |"])
 
+    def test_the_headlines_count_the_queries_that_cost_more_than_elsewhere(self) -> None:
+        rows = [["a", 1, "50", "1,000 (recall 0.90)", ""], ["b", 1, "3.00", "1.00", "6.00"]]
+        text = headlines.queries(markdown.table(["CPU time in ms", "Rows", "accordd", "X", "Y"], rows))
+        self.assertIn("Against X, accordd takes 0.05 to 3 times the CPU time, and loses 1 of 2 queries", text)
+        self.assertIn("Against Y, accordd takes 0.5 to 0.5 times the CPU time, and loses 0 of 1 queries", text)
+
     def test_the_change_with_age_ignores_the_speed_of_the_machine_but_not_a_stall(self) -> None:
         self.assertEqual(aging.change([90, 180, 45], [100, 200, 50]), "-10.0 ± 0.0 %")
         self.assertEqual(aging.change([100, 100, 100, 0], [100] * 4), "-25.0 ± 50.0 %")
