@@ -207,10 +207,12 @@ def plot(results: Results) -> str:
 
 def brief(results: Results) -> str:
     """For the first skew and number of clients, the round trips in region a and in region c."""
-    layouts, skews, names = (list(dict.fromkeys(key[part] for key in results)) for part in range(3))
+    layouts = list(dict.fromkeys(layout for layout, _, _ in results))
+    names = list(dict.fromkeys(name for _, _, name in results))
+    _, first_skew, _ = next(iter(results))
 
     def cell(layout: str, name: str) -> str:
-        near, _, third = results[layout, skews[0], name][0]
+        near, _, third = results[layout, first_skew, name][0]
         return f"{near:.2f}/{third:.2f}"
 
     rows = ([name, *(cell(layout, name) for layout in layouts)] for name in names)
