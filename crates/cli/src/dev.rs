@@ -45,8 +45,8 @@ pub(crate) struct Args {
     /// Number of nodes, fixed at the first start [default: 1, or 4 with --hardened]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     pub nodes: Option<u16>,
-    /// Client port of the first node; the others follow. Consoles are 1000 above, and peer ports 2000 [default: 9042,
-    /// or as at the last start]
+    /// Client port of the first node; the others follow. Consoles are 1000 above, and peer ports 2000. --regions also
+    /// uses those 3000 above [default: 9042, or as at the last start]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - PEER_PORT_STEP - NODES_MAX)))]
     pub port: Option<u16>,
     /// Run this CQL script, or the .cql files of this directory in the order of their names, at the first start. The
