@@ -79,6 +79,11 @@ python_tests! { view_copies = "tests.operations.test_view_copies.ViewCopyTest":
     an_import_succeeds_only_once_they_are_built,
 }
 
+python_tests! { batch_stall = "tests.operations.test_batch_stall.BatchStallTest":
+    a_replay_maintains_a_new_view,
+    a_duplicate_is_reported_until_the_other_row_is_deleted,
+}
+
 python_tests! { batch_backup = "tests.operations.test_batch_backup.BatchBackupTest":
     a_batch_that_waits_in_the_logs_is_completed,
     a_batch_is_whole_without_the_only_replica_that_was_up,

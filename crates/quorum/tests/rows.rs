@@ -259,6 +259,25 @@ fn a_replay_has_the_form_of_the_version_at_which_its_batch_was_logged_and_change
 }
 
 #[test]
+fn a_batch_is_stalled_only_while_its_replays_fail_with_all_members_up() {
+    let stalled = |cluster: &Cluster| cluster.nodes[0].counts().batches_stalled;
+    let mut cluster = Cluster::new(ClusterVersion::V4, None);
+    cluster.is_accord_heard = false;
+    assert!(!cluster.in_batch("UPDATE t SET v = 1 WHERE p = 0"));
+    cluster.give(NODES[0], Input::Live(NODES[..1].iter().copied().collect()));
+    cluster.wait(300);
+    assert_eq!(stalled(&cluster), 0, "a member is down");
+    cluster.give(NODES[0], Input::Live(NODES.into_iter().collect()));
+    cluster.wait(61);
+    assert_eq!(stalled(&cluster), 0, "too few replays have failed since");
+    cluster.wait(300);
+    assert_eq!(stalled(&cluster), 1);
+    cluster.is_accord_heard = true;
+    cluster.wait(62);
+    assert_eq!((stalled(&cluster), cluster.batches_held()), (0, 0));
+}
+
+#[test]
 fn each_of_many_partitions_gets_its_own_statements() {
     let mut cluster = Cluster::new(ClusterVersion::V4, None);
     let updates = Vec::from_iter((0..1100).map(|p| format!("UPDATE t SET l = l + [{p}] WHERE p = {p}")));

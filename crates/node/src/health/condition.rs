@@ -121,6 +121,9 @@ conditions! {
     ViewBuildFailed = "view_build_failed", Degraded;
     /// The named tables take no writes until enough replicas confirm that a view was dropped.
     WritesHeld = "writes_held", Degraded;
+    /// The replays of a [logged batch](../reference/quorum.md#batches) keep failing although all members are up, so it
+    /// may be partly applied.
+    BatchStalled = "batch_stalled", Degraded;
     /// A [check](checking.md) has found a difference between replicas, or between a view or index and its table.
     RowsDiffer = "rows_differ", Degraded;
     /// With `[check] period`, no check has compared all replicas for two periods, and at least five minutes.

@@ -105,6 +105,8 @@ pub struct Facts {
     pub check_age: Micros,
     /// See [`check::Record::is_overdue`].
     pub is_check_overdue: bool,
+    /// The number of batches in its batch log whose replays keep failing.
+    pub stalled_batches: u64,
     /// The policy epoch that began an unfinished move of hardened tables.
     pub hardened_move: Option<u64>,
     /// The names of the clients of hardened tables whose revocation has not ended.

@@ -275,6 +275,11 @@ impl Verdict {
             );
             self.report(Condition::ViewBuildStalled, None, detail);
         }
+        if facts.stalled_batches > 0 {
+            let detail = "a logged batch may be partly applied, because its replays keep failing: if one of its tables \
+                          has a new unique index, delete or change the row that has the batch's value";
+            self.report(Condition::BatchStalled, None, detail.to_owned());
+        }
         // `accordd status` shows one problem for each condition and node.
         if !facts.failed_views.is_empty() {
             let detail = format!(
@@ -408,6 +413,7 @@ mod tests {
             Condition::WritesHeld => facts.fenced_tables = vec![("k.t".to_owned(), Micros::from_secs(6))],
             Condition::ViewBuildStalled => facts.view_build_idle = Micros::from_secs(45),
             Condition::ViewBuildFailed => facts.failed_views = vec!["unique index k.i".to_owned()],
+            Condition::BatchStalled => facts.stalled_batches = 1,
             Condition::RowsDiffer => facts.differing_tables = vec!["k.t".to_owned()],
             Condition::CheckOverdue => facts.is_check_overdue = true,
             Condition::HardenedMove => facts.hardened_move = Some(7),

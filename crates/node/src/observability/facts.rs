@@ -145,6 +145,7 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     facts.refill = service.refill_wait();
     facts.file_state = service.file_state.borrow().clone();
     facts.caught_lying = status.caught.len();
+    facts.stalled_batches = status.counts.batches_stalled;
     let Some(policy) = status.policy else { return };
     facts.full_tables.extend(service.row_limit.full_tables(policy.definitions()));
     let invalid: NodeSet = policy.members().keys().copied().filter(|node| !policy.is_member(*node, now.wall)).collect();

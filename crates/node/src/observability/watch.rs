@@ -15,7 +15,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const LOG_PERIOD: Micros = Micros::from_secs(60);
 
 /// No event marks the start of these, so no other part of the node logs them.
-const LOGGED: [Condition; 13] = [
+const LOGGED: [Condition; 14] = [
     Condition::CannotServe,
     Condition::NodeHung,
     Condition::NodeSlow,
@@ -29,6 +29,7 @@ const LOGGED: [Condition; 13] = [
     Condition::ViewBuildStalled,
     Condition::ViewBuildFailed,
     Condition::WritesHeld,
+    Condition::BatchStalled,
 ];
 
 #[derive(Default)]

@@ -11,7 +11,7 @@
 
 use super::context::Context;
 use cql_txn::by_timestamp::{self, CellChange, Grace, Receipt, Replay, RowChange, Undecodable};
-use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Range, SOLE_ENTRY, TableId, Timestamp};
+use protocol::{Bytes, Entry, Key, Micros, NodeSet, Range, SOLE_ENTRY, TableId, Timestamp};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::message::{Status, Write};
 use quorum_protocol::query::{Answer, Query};
@@ -40,6 +40,9 @@ const PAUSE_MAX: Micros = Micros::from_secs(60);
 
 /// A batch that waits for replicas is still replayed this often, because it may have expired or got other replicas.
 const WAITING_PAUSE: Micros = Micros::from_secs(1800);
+
+/// A batch counts as stalled once this many replays in a row have failed while all members were connected.
+const FAILURES_STALLED: u32 = 3;
 
 pub(crate) type Writes = Vec<(Key, Vec<Entry>)>;
 
@@ -87,6 +90,8 @@ struct Held {
     pause: Micros,
     /// The replicas that it waits for; see [`await_replicas`].
     awaited: NodeSet,
+    /// The replays that have begun since a member was last down.
+    replays: u32,
 }
 
 /// The index of one slice's batches.
@@ -94,6 +99,8 @@ struct Held {
 pub(super) struct BatchLog {
     held: BTreeMap<Key, Held>,
     bytes: usize,
+    /// The number of stalled batches at the last review; see [`FAILURES_STALLED`].
+    stalled: usize,
 }
 
 impl BatchLog {
@@ -101,20 +108,33 @@ impl BatchLog {
         self.held.len()
     }
 
+    pub(super) fn stalled(&self) -> usize {
+        self.stalled
+    }
+
     pub(super) fn remove(&mut self, key: &Key) {
         self.bytes -= self.held.remove(key).map_or(0, |held| held.bytes);
     }
 
-    /// The batches that are due for a replay. Each is due again after a pause. `is_down` holds for a member that is not
+    /// The batches that are due for a replay. Each is due again after a pause. `down` has the members that are not
     /// connected.
-    pub(super) fn take_due(&mut self, now: Micros, is_down: impl Fn(NodeId) -> bool) -> Vec<Key> {
-        let is_due = |held: &Held| held.replay_at <= now || !held.awaited.iter().all(&is_down);
+    pub(super) fn take_due(&mut self, now: Micros, down: &NodeSet) -> Vec<Key> {
         let mut due = Vec::new();
-        for (key, held) in self.held.iter_mut().filter(|(_, held)| is_due(held)) {
-            held.awaited = NodeSet::new();
-            held.replay_at = now + held.pause;
-            held.pause = (held.pause + held.pause).min(PAUSE_MAX);
-            due.push(key.clone());
+        self.stalled = 0;
+        for (key, held) in &mut self.held {
+            if held.replay_at <= now || held.awaited.iter().any(|node| !down.contains(node)) {
+                held.awaited = NodeSet::new();
+                held.replay_at = now + held.pause;
+                held.pause = (held.pause + held.pause).min(PAUSE_MAX);
+                held.replays = held.replays.saturating_add(1);
+                due.push(key.clone());
+            }
+            // An outage explains a failed replay, and has its own report.
+            if !down.is_empty() {
+                held.replays = 0;
+            }
+            // The last replay may still succeed.
+            self.stalled += usize::from(held.replays > FAILURES_STALLED);
         }
         due
     }
@@ -131,8 +151,8 @@ pub(super) fn hold(context: &mut Context, key: &Key, bytes: usize) {
     let log = &mut context.batch_log;
     if !log.held.contains_key(key) {
         log.bytes += bytes;
-        log.held
-            .insert(key.clone(), Held { bytes, replay_at: context.now.mono + pause, pause, awaited: NodeSet::new() });
+        let held = Held { bytes, replay_at: context.now.mono + pause, pause, awaited: NodeSet::new(), replays: 0 };
+        log.held.insert(key.clone(), held);
     }
 }
 
@@ -167,7 +187,7 @@ pub(super) fn admit(context: &mut Context, write: &Write) -> Result<(), Status> 
         context.batch_log.remove(&write.key);
         return Ok(());
     };
-    let BatchLog { held, bytes } = &context.batch_log;
+    let BatchLog { held, bytes, .. } = &context.batch_log;
     let slices = context.slices.count();
     let is_full = held.len() >= BATCHES_MAX / slices || bytes + value.len() > BYTES_MAX / slices;
     // A replay logs its batch again, and must not be refused by the log that it empties.
@@ -347,8 +367,8 @@ mod tests {
         let awaited = || NodeSet::from_iter([NodeId(2), NodeId(3)]);
         hold(context, &key(0), 256 << 20);
         assert!(await_replicas(context, &key(0), awaited()));
-        assert!(context.batch_log.take_due(PAUSE_MAX, |_| true).is_empty());
-        assert_eq!(context.batch_log.take_due(PAUSE_MAX, |node| node == NodeId(2)), [key(0)]);
+        assert!(context.batch_log.take_due(PAUSE_MAX, &awaited()).is_empty());
+        assert_eq!(context.batch_log.take_due(PAUSE_MAX, &NodeSet::from_iter([NodeId(2)])), [key(0)]);
         hold(context, &key(1), 1);
         assert!(!await_replicas(context, &key(1), awaited()));
     }

@@ -223,7 +223,7 @@ impl Batches {
         }
         if self.due.is_empty() {
             let down: NodeSet = members(context).iter().filter(|node| !context.is_live(*node)).collect();
-            self.due = context.batch_log.take_due(context.now.mono, |node| down.contains(node));
+            self.due = context.batch_log.take_due(context.now.mono, &down);
         }
     }
 

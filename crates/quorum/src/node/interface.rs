@@ -337,6 +337,8 @@ pub struct Counts {
     pub batches_replayed: u64,
     /// The batches that are in this node's log now.
     pub batches_held: u64,
+    /// The held batches whose replays keep failing, although all members are connected.
+    pub batches_stalled: u64,
     /// How often each party was caught.
     pub caught: BTreeMap<Culprit, u64>,
 }
@@ -369,6 +371,7 @@ impl Counts {
         self.batches_logged += other.batches_logged;
         self.batches_replayed += other.batches_replayed;
         self.batches_held += other.batches_held;
+        self.batches_stalled += other.batches_stalled;
         for (culprit, count) in &other.caught {
             *self.caught.entry(*culprit).or_default() += count;
         }

@@ -171,6 +171,7 @@ impl Node {
             signatures: counts.signatures + crypto.signatures,
             verifications: counts.verifications + crypto.verifications,
             batches_held: self.context.batch_log.len() as u64,
+            batches_stalled: self.context.batch_log.stalled() as u64,
             ..counts.clone()
         }
     }
