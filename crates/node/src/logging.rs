@@ -14,6 +14,9 @@ use tracing_subscriber::reload::Handle;
 const TARGET_ALIASES: [(&str, &str); 4] =
     [("accordd", "node"), ("accordd", "cli"), ("accordd::node", "node"), ("accordd::command", "cli")];
 
+/// The modules that warn when a peer stops.
+const LINK_TARGETS: [&str; 2] = ["transport", "node::observability::watch"];
+
 static EXPECTS_LINK_FAILURES: AtomicBool = AtomicBool::new(false);
 
 /// Replaces the logger's directives, or with `None` restores those of the start.
@@ -93,13 +96,14 @@ fn expand_aliases(directives: &str) -> String {
     expanded
 }
 
-/// Hides the warnings about peer links while this process starts or stops all nodes of a cluster.
+/// Hides the warnings about peer links and health conditions while this process starts or stops all nodes of a cluster.
 pub fn expect_link_failures(is_expected: bool) {
     EXPECTS_LINK_FAILURES.store(is_expected, Ordering::Relaxed);
 }
 
 fn is_news(event: &Metadata<'_>) -> bool {
-    let is_about_links = *event.level() == Level::WARN && event.target().starts_with("transport");
+    let is_about_links =
+        *event.level() == Level::WARN && LINK_TARGETS.iter().any(|target| event.target().starts_with(target));
     !(is_about_links && EXPECTS_LINK_FAILURES.load(Ordering::Relaxed))
 }
 
