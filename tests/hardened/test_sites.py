@@ -83,12 +83,22 @@ class PlacementTest(SitesTest):
             relay = Relay(self.box.stack, nodes.client_port(far), delay_s=FAR_S)
             file.write_text(file.read_text().replace(nodes.contact(far), relay.address))
         self.create(keyspace("k", a=1, b=2, c=1), table("k.t"))
-        self.write(1)
-        self.box.run(*nodes.shell("".join(f"SELECT v FROM k.t WHERE p = {p};" for p in KEYS)))
-        # A client may also ask a far proxy if the near one is slow.
-        for name in ("accordd_quorum_writes_total", "accordd_quorum_reads_total"):
-            self.assertGreaterEqual(nodes.metric(4, name), len(KEYS) * 3 // 4, name)
-        self.assertLessEqual(nodes.metric(4, "accordd_quorum_full_reads_total"), len(KEYS) // 4)
+        # A client avoids a proxy that was slow once, as while it creates its store. So a new client may try again.
+        writes = "".join(f"INSERT INTO k.t (p, v) VALUES ({p}, 1);" for p in KEYS)
+        reads = "".join(f"SELECT v FROM k.t WHERE p = {p};" for p in KEYS)
+
+        def increases(script: str, *names: str) -> list[float]:
+            before = [nodes.metric(4, name) for name in names]
+            self.box.run(*nodes.shell(script))
+            return [nodes.metric(4, name) - count for name, count in zip(names, before, strict=True)]
+
+        def takes_one_round() -> bool:
+            near, repeated = increases(reads, "accordd_quorum_reads_total", "accordd_quorum_full_reads_total")
+            return near >= most and repeated <= len(KEYS) - most
+
+        most = len(KEYS) * 3 // 4
+        wait_until("a client writes nearby", lambda: increases(writes, "accordd_quorum_writes_total")[0] >= most)
+        wait_until("a client reads nearby, in one round", takes_one_round)
 
 
 class LiarTest(SitesTest):

@@ -110,6 +110,8 @@ class LongTurnTest(OperationsTest):
             CREATE TABLE k.counters (p int PRIMARY KEY, n int, pad blob);
             CREATE ROLE reader WITH LOGIN = true AND PASSWORD = 'secret'; GRANT SELECT ON KEYSPACE k TO reader""")
         rival = self.connect("admin")
+        # The driver rejects a request while the socket of its connection is full.
+        writers = [self.connect("admin") for _ in range(12)]
         Transaction(self.connect("reader"), attempt=30).execute(COUNT)
         rival.execute("UPDATE counters SET n = 1 WHERE p = 0")
 
@@ -117,7 +119,7 @@ class LongTurnTest(OperationsTest):
         self.assertEqual(slow.execute(COUNT).one().n, 1)
         write = rival.prepare("UPDATE counters SET n = ?, pad = ? WHERE p = 0")
         has_written = Event()
-        held = [rival.execute_async(write, [3, bytes(1 << 20)]) for _ in range(12)]
+        held = [writer.execute_async(write, [3, bytes(1 << 20)]) for writer in writers]
         for future in held:
             future.add_callback(lambda _: has_written.set())
         # With the default deadline, a turn ends after 3 s.
