@@ -7,6 +7,7 @@ import socket
 import subprocess
 import tempfile
 import time
+import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
@@ -25,6 +26,17 @@ METRICS_OFFSET = 1000
 LOGINS = '[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "password"'
 
 T = TypeVar("T")
+
+
+def with_long_quorum_timeout(settings: str) -> str:
+    """Adds `[quorum] timeout` to `settings`, unless they have it.
+
+    A replica creates its store during its first request, which can outlast the default timeout on busy cores.
+    """
+    if "timeout" in tomllib.loads(settings).get("quorum", {}):
+        return settings
+    before, _, after = settings.partition("[quorum]")
+    return f'{before}\n[quorum]\ntimeout = "8s"\n{after}'
 
 
 def wait_until(

@@ -13,7 +13,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[2]))
 sys.path.append(str(Path(__file__).resolve().parents[2] / "helpers/python/src"))
 
-from tests.launcher import LOGINS, ROOT, TIMEOUT_S, Address, Cluster, Sandbox, wait_until
+from tests.launcher import LOGINS, ROOT, TIMEOUT_S, Address, Cluster, Sandbox, wait_until, with_long_quorum_timeout
 
 __all__ = ["HOSTS", "ROOT", "TIMEOUT_S", "Nodes", "Security", "three_nodes", "wait_until"]
 
@@ -45,7 +45,7 @@ class Nodes(Cluster):
         self.config = self.dir / "config/three-node.toml"
         self.config.parent.mkdir()
         self.tls_files: dict[str, Path] = {}
-        self.config.write_text(text + settings + self._secure(security))
+        self.config.write_text(text + with_long_quorum_timeout(settings) + self._secure(security))
         box.run("keygen", "--config", self.config)
         if security >= Security.CLIENT_CERTIFICATES:
             box.run("keygen", "--config", self.config, "--tls", "--client", "app")

@@ -1,13 +1,13 @@
 //! Quorum and hardened tables keep their acknowledged writes through a lower factor and through lost disks.
 
-use crate::e2e::cluster::processes::{PROGRAM, Processes, WAIT_TIMEOUT};
+use crate::e2e::cluster::processes::{PROGRAM, Processes};
 use client::{Connection, Consistency, RequestOptions};
 use settings::Config;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Nothing but a move or a refill copies rows, and the steps of a move are short.
 fn without_hints(config: &mut Config) {
@@ -30,14 +30,9 @@ async fn run(connection: &Connection, text: &str) -> usize {
     attempt(connection, Consistency::Quorum, text).await.unwrap_or_else(|why| panic!("{why}"))
 }
 
-/// Repeats a write that times out, because a replica creates its store during the first one.
 async fn insert(connection: &Connection, ids: Range<usize>) {
     for id in ids {
-        let text = format!("INSERT INTO k.t (id) VALUES ({id})");
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        while let Err(why) = attempt(connection, Consistency::Quorum, &text).await {
-            assert!(why.contains("WriteTimeout") && Instant::now() < deadline, "{why}");
-        }
+        run(connection, &format!("INSERT INTO k.t (id) VALUES ({id})")).await;
     }
 }
 

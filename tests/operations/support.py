@@ -3,11 +3,23 @@
 import os
 import shutil
 import unittest
+from collections.abc import Iterable
 from contextlib import ExitStack
 from functools import partial
 from typing import Self
 
-from ..launcher import HOST, LOGINS, TIMEOUT_S, Address, Cluster, Sandbox, get, replication, wait_until
+from ..launcher import (
+    HOST,
+    LOGINS,
+    TIMEOUT_S,
+    Address,
+    Cluster,
+    Sandbox,
+    get,
+    replication,
+    wait_until,
+    with_long_quorum_timeout,
+)
 
 __all__ = ["HOST", "LOGINS", "TIMEOUT_S", "Nodes", "OperationsTest", "Sandbox", "get", "replication", "wait_until"]
 
@@ -57,6 +69,9 @@ class Nodes(Cluster):
 
     def address(self, node: int) -> Address:
         return Address(HOST, self.port + 6 + node, self.port + node, self.port + 12 + node)
+
+    def config_text(self, nodes: Iterable[int], settings: str = "", cluster_keys: str = "") -> str:
+        return super().config_text(nodes, with_long_quorum_timeout(settings), cluster_keys)
 
     def config_file(self, node: int) -> str:
         return f"{self.name}/{node}.toml"

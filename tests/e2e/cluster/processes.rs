@@ -21,6 +21,9 @@ pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// `[timeouts] gc_margin`. Each step of a move or a rebuild waits for it.
 const GC_MARGIN: Duration = Duration::from_millis(500);
 
+/// `[quorum] timeout`. A replica creates its store during its first request, which can outlast the default on busy cores.
+pub(crate) const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// First port of the first block. All blocks are below the ephemeral range, and the metrics ports, at an offset of
 /// [`METRICS`], are above all blocks.
 const PORTS: u16 = 22_000;
@@ -75,6 +78,7 @@ impl Processes {
         let workers = std::env::var("ACCORDD_TEST_WORKERS").map_or(2, |text| text.parse().expect("a number"));
         (config.node.stores, config.node.workers) = (2, Some(workers));
         config.timeouts.gc_margin = GC_MARGIN;
+        config.quorum.timeout = QUORUM_TIMEOUT;
         config.cluster.nodes = (0..count).map(|_| this.next_entry()).collect();
         change(&mut config);
         fs::write(&this.file, config.to_text()).expect("written");

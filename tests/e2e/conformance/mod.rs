@@ -12,12 +12,12 @@ mod order;
 mod run;
 pub(crate) mod value;
 
+use crate::e2e::cluster::processes::QUORUM_TIMEOUT;
 use crate::e2e::cluster::{TempDir, three_nodes};
 use format::CaseFile;
 use run::Runner;
 use settings::Config;
 use std::path::Path;
-use std::time::Duration;
 
 fn has_wanted_case(path: &Path) -> bool {
     let file = std::fs::read_to_string(path).ok().and_then(|text| CaseFile::parse(&text).ok());
@@ -30,8 +30,7 @@ async fn check_third_of_files(index: usize) {
     assert!(files::case_files().iter().any(|file| has_wanted_case(file)), "CONFORMANCE_CASE matches no case");
     let dir = TempDir::new("conformance");
     let mut config = Config::default();
-    // A replica creates its store during its first write, which can outlast the default timeout on busy cores.
-    config.quorum.timeout = Duration::from_secs(8);
+    config.quorum.timeout = QUORUM_TIMEOUT;
     let cluster = three_nodes(&dir, config).await;
     let runner = Runner::new(cluster.contacts());
     let mut results = Vec::new();
