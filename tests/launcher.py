@@ -7,7 +7,6 @@ import socket
 import subprocess
 import tempfile
 import time
-import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
@@ -33,9 +32,10 @@ def with_long_quorum_timeout(settings: str) -> str:
 
     A replica creates its store during its first request, which can outlast the default timeout on busy cores.
     """
-    if "timeout" in tomllib.loads(settings).get("quorum", {}):
-        return settings
+    # The settings are not parsed, because a test may give invalid ones on purpose.
     before, _, after = settings.partition("[quorum]")
+    if "\ntimeout =" in after.partition("\n[")[0]:
+        return settings
     return f'{before}\n[quorum]\ntimeout = "8s"\n{after}'
 
 

@@ -162,8 +162,8 @@ class HardenedOnlyTest(SitesTest):
         nodes.start().cql("ALTER ROLE admin WITH PASSWORD = 'changed'")
         nodes.shut_down(1)
         nodes.settings += HARDENED_ONLY
-        with (self.box.dir / nodes.config_file(1)).open("a") as file:
-            file.write(HARDENED_ONLY)
+        file = self.box.dir / nodes.config_file(1)
+        file.write_text(file.read_text().replace("[quorum]", HARDENED_ONLY))
         nodes.start()
         self.assertRegex(self.status().stderr, "refused access.*cannot check logins")
         self.assertIn("pass --reset-admin-password", self.box.read(nodes.log_file(1)))
