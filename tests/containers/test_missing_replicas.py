@@ -1,8 +1,9 @@
 """A production schema on a cluster that lacks its nodes and data centres."""
 
 import struct
+from functools import partial
 
-from cassandra import ConsistencyLevel, Unavailable
+from cassandra import ConsistencyLevel, Unavailable, WriteTimeout
 from cassandra.cluster import Session
 from cassandra.policies import FallthroughRetryPolicy
 from cassandra.protocol import ConfigurationException
@@ -32,6 +33,15 @@ def warnings(session: Session, statement: str) -> str:
     return "\n".join(session.execute(statement).response_future.warnings or [])
 
 
+def is_written(session: Session, statement: str) -> bool:
+    """`accordd dev` has the default quorum timeout, which the creation of a store can outlast on busy cores."""
+    try:
+        session.execute(statement)
+    except WriteTimeout:
+        return False
+    return True
+
+
 class MissingReplicasTest(OperationsTest):
     def dev(self, name: str) -> Session:
         port = self.box.reserve_ports(offsets=(-2000, -1000, 0)) - 2000
@@ -47,7 +57,8 @@ class MissingReplicasTest(OperationsTest):
             for table, option in TABLES.items():
                 session.execute(f"CREATE TABLE {name}.{table} (k int PRIMARY KEY, v int) WITH {option}")
                 for key in KEYS:
-                    session.execute(f"INSERT INTO {name}.{table} (k, v) VALUES ({key}, 0)")
+                    write = partial(is_written, session, f"INSERT INTO {name}.{table} (k, v) VALUES ({key}, 0)")
+                    wait_until("the row is written", write)
 
     def check(self, session: Session, replicas: dict[str, int]) -> None:
         """Checks the rows of these keyspaces, and how many replicas the driver and the cluster find for them."""
