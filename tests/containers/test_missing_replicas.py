@@ -56,9 +56,11 @@ class MissingReplicasTest(OperationsTest):
             )
             for table, option in TABLES.items():
                 session.execute(f"CREATE TABLE {name}.{table} (k int PRIMARY KEY, v int) WITH {option}")
+                if (name, table) == ("plain", "q"):
+                    first = "INSERT INTO plain.q (k, v) VALUES (0, 0)"
+                    wait_until("the store of quorum tables exists", partial(is_written, session, first))
                 for key in KEYS:
-                    write = partial(is_written, session, f"INSERT INTO {name}.{table} (k, v) VALUES ({key}, 0)")
-                    wait_until("the row is written", write)
+                    session.execute(f"INSERT INTO {name}.{table} (k, v) VALUES ({key}, 0)")
 
     def check(self, session: Session, replicas: dict[str, int]) -> None:
         """Checks the rows of these keyspaces, and how many replicas the driver and the cluster find for them."""

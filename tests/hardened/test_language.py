@@ -8,7 +8,7 @@ from cassandra import ConsistencyLevel, InvalidRequest, Unauthorized
 from cassandra.cluster import Session
 from cassandra.query import BatchStatement, SimpleStatement
 
-from ..launcher import TIMEOUT_S
+from ..launcher import TIMEOUT_S, with_long_quorum_timeout
 from .base import FourNodesTest
 from .cluster import NODES, REPLICATION, FourNodes
 
@@ -16,9 +16,8 @@ COLUMNS = """(p int, c int, d int, v int, z set<int> STATIC, s set<text>, l list
     PRIMARY KEY (p, c, d)) WITH CLUSTERING ORDER BY (c ASC, d DESC)"""
 SCHEMA = [f"CREATE KEYSPACE w {REPLICATION}", "CREATE TYPE w.point (x int, y int)"]
 VARIANTS = {"t": "{}", "cells": "{'sign': 'column', 'resolve': 'client'}", "pk": "{'mode': 'pk'}"}
-# A replica creates its store during its first write, which can outlast the default timeout on busy cores.
-PATIENT = '[quorum]\ntimeout = "8s"'
-NO_HINTS = f'{PATIENT}\nhint_window = "0s"'
+PATIENT = with_long_quorum_timeout("")
+NO_HINTS = with_long_quorum_timeout('[quorum]\nhint_window = "0s"')
 PARTITIONS = 12
 
 ROW = "WHERE p = 1 AND c = 1 AND d = 1"
