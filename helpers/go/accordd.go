@@ -14,7 +14,7 @@ import (
 )
 
 // Version is the release of accordd that this module belongs to.
-const Version = "0.6.0"
+const Version = "0.7.0"
 
 // retryTime must stay well below the nodes' outcome_retention, after which a write would execute again.
 const retryTime = 30 * time.Second

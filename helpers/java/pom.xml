@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>accordd</groupId>
   <artifactId>accordd</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <description>Interactive transactions, snapshots, request ids and the feed of accordd, for the Cassandra driver</description>
 
   <licenses>

@@ -2,7 +2,7 @@
 name: accordd
 
 x-container: &container
-  image: ${ACCORDD_IMAGE:-localhost/accordd:0.6.0}
+  image: ${ACCORDD_IMAGE:-localhost/accordd:0.7.0}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

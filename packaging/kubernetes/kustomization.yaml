@@ -14,7 +14,7 @@ resources:
 components: [keys, secrets]
 
 images:
-  - { name: accordd, newName: localhost/accordd, newTag: "0.6.0" }
+  - { name: accordd, newName: localhost/accordd, newTag: "0.7.0" }
 
 # The generated names end in a hash of the files, so a change replaces the pods.
 configMapGenerator:

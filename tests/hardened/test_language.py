@@ -85,7 +85,7 @@ class LanguageTest(FourNodesTest):
     def begin_wide(self, settings: str = PATIENT) -> FourNodes:
         nodes = self.begin(settings)
         for node in NODES:
-            nodes.wait_for(node, "/metrics", "accordd_cluster_version 6")
+            nodes.wait_for(node, "/metrics", "accordd_cluster_version 7")
         create = "CREATE TABLE w.{} {} AND hardened = true AND hardened_options = {}"
         nodes.admin("ddl", *SCHEMA, *(create.format(name, COLUMNS, options) for name, options in VARIANTS.items()))
         nodes.admin("grant", "app", "w")

@@ -113,7 +113,7 @@ class Nodes(Cluster):
         self.box.run("node", self.config, "cancel", str(spare), "--yes")
 
     def is_ready(self, node: int) -> bool:
-        wanted = {"accordd_ready": 1, "accordd_cluster_version": 6, "accordd_link_connected": len(self.ids) - 1}
+        wanted = {"accordd_ready": 1, "accordd_cluster_version": 7, "accordd_link_connected": len(self.ids) - 1}
         return all(self.metric(node, name) == value for name, value in wanted.items())
 
     def cql(self, text: str, *options: str) -> list[str]:

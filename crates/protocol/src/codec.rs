@@ -82,7 +82,7 @@ fn compact_form(version: ClusterVersion) -> u8 {
     match version {
         ClusterVersion::V1 | ClusterVersion::V2 | ClusterVersion::V3 => COMPACT,
         ClusterVersion::V4 => PACKED,
-        ClusterVersion::V5 | ClusterVersion::V6 => TERSE,
+        ClusterVersion::V5 | ClusterVersion::V6 | ClusterVersion::V7 => TERSE,
     }
 }
 

@@ -18,11 +18,13 @@ pub enum ClusterVersion {
     V5 = 5,
     /// Adds strict tables, and the stored marks of lost and suspect replicas.
     V6 = 6,
+    /// Adds the formats that make the defaults safe.
+    V7 = 7,
 }
 
 impl ClusterVersion {
     /// The newest version that this build supports.
-    pub const LATEST: Self = Self::V6;
+    pub const LATEST: Self = Self::V7;
 
     /// The advice in an error about a version above 4, which a hold on any node can keep from becoming active.
     pub const HOW_TO_RAISE: &str = "finish the upgrade of all nodes first, and remove any [cluster] hold_version";
@@ -35,7 +37,8 @@ impl ClusterVersion {
             3 => Self::V3,
             4 => Self::V4,
             5 => Self::V5,
-            6.. => Self::V6,
+            6 => Self::V6,
+            7.. => Self::V7,
         }
     }
 }

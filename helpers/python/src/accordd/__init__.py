@@ -12,7 +12,7 @@ from .interactive import (
 )
 from .request_ids import execute_once
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 __all__ = [
     "Feed",
