@@ -489,7 +489,8 @@ impl Scan {
 
     fn paging_state(&self, prepared: &Prepared, text: &str, position: Position, left: Option<u32>) -> Vec<u8> {
         let values = &self.values.get()[..prepared.variables().len()];
-        let fingerprint = (self.version >= ClusterVersion::V2).then(|| page::fingerprint(text, self.table, values));
+        let fingerprint = (self.version >= ClusterVersion::V2)
+            .then(|| page::fingerprint(prepared, text, self.table, values, self.version));
         PagingState { fingerprint, left: left.unwrap_or(u32::MAX), position }.encode()
     }
 }

@@ -9,6 +9,7 @@
 //! The maximum number of rows means no limit. A state needs no MAC: a forged one gives a client nothing that a WHERE
 //! clause would not.
 
+use crate::bind::Prepared;
 use crate::template::{TableUse, Value};
 use crate::version1;
 use cql_value::encoding::{Reader, put_bytes, put_nullable};
@@ -66,16 +67,22 @@ pub(super) struct PagingState {
 const VERSION_2: u8 = 2;
 
 /// Identifies a statement, its table and the values that the client bound. The same on every node.
-pub(super) fn fingerprint(text: &str, table: TableId, values: &[Value<'_>]) -> u64 {
+pub(super) fn fingerprint(
+    prepared: &Prepared,
+    text: &str,
+    table: TableId,
+    values: &[Value<'_>],
+    version: ClusterVersion,
+) -> u64 {
     let mut bytes = table.0.to_be_bytes().to_vec();
     put_bytes(&mut bytes, text.as_bytes());
-    for value in values {
+    for (index, value) in values.iter().enumerate() {
         match value {
             Value::NotSet => bytes.push(0),
             Value::Null => bytes.push(1),
             Value::Bytes(value) => {
                 bytes.push(2);
-                put_bytes(&mut bytes, value);
+                put_bytes(&mut bytes, &prepared.comparable_value(index, value, version));
             }
         }
     }

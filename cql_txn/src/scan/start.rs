@@ -46,7 +46,11 @@ impl Prepared {
             return Ok(None);
         }
         self.check(values, schema, version)?;
-        let open = |state| PagingState::open(state, table, page::fingerprint(paging.text, table.id, values), version);
+        let open_as_of = |state, issued| {
+            PagingState::open(state, table, page::fingerprint(self, paging.text, table.id, values, issued), version)
+        };
+        // A scan may have begun before cluster version 7 was active.
+        let open = |state| open_as_of(state, version).or_else(|_| open_as_of(state, ClusterVersion::V6));
         let state = paging.page.state.map(open).transpose()?;
         let computed = self.computed();
         let (values, warnings) = self.all_values(values, &computed, moment, schema)?;

@@ -9,7 +9,7 @@ use crate::response::{ColumnSpec, Columns, PreparedResult, result_metadata_id};
 use crate::statistics::{Label, Record};
 use crate::system::requests::Stop;
 use crate::system::{Describe, SystemSelect, SystemTable, auth, cancel_snapshot, statistics};
-use crate::wire_type::{ColumnType, WireType, digest};
+use crate::wire_type::{ColumnType, WireType, digest, digest_of};
 use access::Event;
 use cql_txn::ast::StatementKind;
 use cql_txn::roles::{self, Actor, Need, Permission, Resource, RoleStatement, Secret};
@@ -313,22 +313,23 @@ impl Statement {
     }
 
     /// A digest of the statement, its bound values and the client's role. A request id is valid for one digest, so no
-    /// role can fetch the stored result of another.
+    /// role can fetch the stored result of another. The order in which a map or a set was sent makes no difference.
     pub(crate) fn id_with(&self, values: &[Value<'_>], actor: Option<&Actor>) -> StatementId {
         let id = self.id();
-        let mut parts: Vec<&[u8]> = vec![&id];
-        for value in values {
-            let (tag, bytes): (&[u8], &[u8]) = match value {
-                Value::Null => (b"null", b""),
-                Value::NotSet => (b"not set", b""),
-                Value::Bytes(bytes) => (b"", bytes),
+        let (version, _) = self.generation;
+        let of_values = values.iter().enumerate().flat_map(|(index, value)| {
+            let (tag, bytes): (&[u8], Cow<'_, [u8]>) = match (value, &self.plan) {
+                (Value::Null, _) => (b"null", Cow::default()),
+                (Value::NotSet, _) => (b"not set", Cow::default()),
+                (Value::Bytes(bytes), Plan::Language(prepared)) => {
+                    (b"", prepared.comparable_value(index, bytes, version))
+                }
+                (Value::Bytes(bytes), _) => (b"", Cow::Borrowed(*bytes)),
             };
-            parts.extend([tag, bytes]);
-        }
-        if let Some(actor) = actor {
-            parts.extend([&b"role"[..], actor.name.as_bytes()]);
-        }
-        digest("statement and values", &parts)
+            [Cow::Borrowed(tag), bytes]
+        });
+        let of_role = actor.into_iter().flat_map(|actor| [&b"role"[..], actor.name.as_bytes()]).map(Cow::Borrowed);
+        digest_of("statement and values", std::iter::once(Cow::Borrowed(&id[..])).chain(of_values).chain(of_role))
     }
 
     pub(crate) fn text(&self) -> &str {

@@ -168,11 +168,20 @@ pub(crate) fn uuid_from_digest(label: &str, parts: &[&[u8]]) -> [u8; 16] {
 
 /// The first sixteen bytes of a SHA-256 over `label` and `parts`, each with its length in front.
 pub(crate) fn digest(label: &str, parts: &[&[u8]]) -> [u8; 16] {
+    digest_of(label, parts)
+}
+
+/// Like [`digest`], for parts that are made on demand.
+pub(crate) fn digest_of(label: &str, parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> [u8; 16] {
     use sha2::{Digest, Sha256};
     let mut hasher = Sha256::new();
-    for part in std::iter::once(&label.as_bytes()).chain(parts) {
+    let mut add = |part: &[u8]| {
         hasher.update((part.len() as u64).to_be_bytes());
         hasher.update(part);
+    };
+    add(label.as_bytes());
+    for part in parts {
+        add(part.as_ref());
     }
     let mut first = [0; 16];
     first.copy_from_slice(&hasher.finalize()[..16]);
