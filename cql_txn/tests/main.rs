@@ -33,6 +33,7 @@ mod timestamps;
 mod unknown_formats;
 mod version_4;
 mod version_5;
+mod version_6;
 mod versions;
 mod view_kinds;
 mod views;
