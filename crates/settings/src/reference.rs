@@ -67,16 +67,6 @@ const KEYS: &[Key] = &[
         "default_transactional_mode",
         "Default mode of tables created through this node: full, or off (a quorum table)",
     ),
-    key(
-        "cluster",
-        "default_strict",
-        "Make the transactional tables created through this node strict, unless they set that option; needs cluster version 6",
-    ),
-    key(
-        "cluster",
-        "null_inequality",
-        "Result of != on null and of IS NULL on a static row in this node's transactions: accordd (true), or cassandra (false)",
-    ),
     optional(
         "cluster",
         "allow_missing_replicas",
