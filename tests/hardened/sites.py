@@ -29,7 +29,7 @@ class Sites(Nodes):
 
     def has_active_version(self, node: int) -> bool:
         held = re.search(r"hold_version = (\d+)", self.box.read(self.config_file(node)))
-        return self.metric(node, "accordd_cluster_version") == (int(held[1]) if held else 6)
+        return self.metric(node, "accordd_cluster_version") == (int(held[1]) if held else 7)
 
     def start(self) -> Self:
         super().start()
