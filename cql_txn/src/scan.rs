@@ -1,13 +1,14 @@
 //! The state machine of one page of a SELECT: it finds partitions, reads them and combines the rows.
 //!
 //! The first page of a SELECT that names its partitions starts with one transaction over all of them, which usually is
-//! the whole answer. Everything else is read with ephemeral reads of one partition each, which are linearizable but do
-//! not form a snapshot. A SELECT that does not name its partitions lists them first, and from cluster version 3 the
-//! replicas read most of them on the way.
+//! the whole answer. Everything else is read with separate reads of one partition each, and [`Isolation`] says when the
+//! caller must run those in a snapshot. A SELECT that does not name its partitions lists them first, and from cluster
+//! version 3 the replicas read most of them on the way.
 
 mod access;
 mod combine;
 mod gather;
+mod isolation;
 mod pace;
 mod page;
 mod range;
@@ -17,6 +18,7 @@ mod values;
 
 pub(crate) use access::Access;
 pub(crate) use combine::{Combined, Running, Summed};
+pub use isolation::Isolation;
 pub use page::{Page, Paging};
 pub use values::HeldValues;
 

@@ -4,6 +4,7 @@
 
 mod moments;
 mod shares;
+mod statements;
 
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{
@@ -47,7 +48,7 @@ pub struct PinnedSnapshot {
     highest: Hlc,
     /// The ranges that the node has served ever since, sorted. The writes of others may have come as streamed rows.
     served: Vec<Range>,
-    /// For a moment: the only tables that it has, sorted.
+    /// For a moment or a statement snapshot: the only tables that it has, sorted.
     tables: Option<Vec<TableId>>,
 }
 
@@ -146,7 +147,7 @@ impl Pins {
 
     /// Also for a snapshot that the store lacks: its end may overtake its opening, which comes from another node.
     fn remember_end(&mut self, id: SnapshotId, loss: SnapshotLoss) {
-        if !id.is_moment() && self.loss_of(id).is_none() {
+        if id.is_of_client() && self.loss_of(id).is_none() {
             self.ended.truncate(ENDED_MAX - 1);
             self.ended.push_front((id, loss));
         }
@@ -200,6 +201,7 @@ impl<H: Hooks> CommandStore<H> {
             // The coordinator would count the reply for replicas that are no longer those of the shard.
             SnapshotStep::Pin(_)
             | SnapshotStep::PinFor(..)
+            | SnapshotStep::PinTable(_)
             | SnapshotStep::Fix(_)
             | SnapshotStep::Name(..)
             | SnapshotStep::Survey(_)
@@ -210,6 +212,7 @@ impl<H: Hooks> CommandStore<H> {
             SnapshotStep::Survey(survey) => self.on_survey(turn, survey),
             SnapshotStep::Pin(terms) => self.pin(turn, id, reply_to.from, terms, None),
             SnapshotStep::PinFor(terms, origin) => self.pin(turn, id, reply_to.from, terms, Some(origin)),
+            SnapshotStep::PinTable(table) => self.pin_table(turn, id, reply_to.from, table),
             SnapshotStep::Fix(at) => self.fix_pin(turn, id, at),
             SnapshotStep::Name(at, scope) => self.name_writes(turn, id, at, scope),
             SnapshotStep::Read(at, named, mut read) => match self.check_pinned_read(turn, id, at, &named, &read) {

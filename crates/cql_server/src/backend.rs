@@ -389,6 +389,11 @@ pub trait Backend: 'static {
         answer(Err(Error::Invalid("this server has no snapshots; query a node of the cluster".into())));
     }
 
+    /// Whether [`Self::use_snapshot`] is served.
+    fn has_snapshots(&self) -> bool {
+        false
+    }
+
     /// Whether some peers are in other regions.
     fn has_distant_peers(&self) -> bool {
         false

@@ -1,5 +1,9 @@
 //! Runs one page of a SELECT by reading ranges, listing keys and submitting reads. `cql_txn::Scan` chooses each step.
 
+mod isolated;
+
+pub(crate) use isolated::has_statement_snapshots;
+
 use crate::backend::{Answer, Backend, Listed, NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::limits::heavy;
@@ -36,14 +40,16 @@ pub(crate) fn begin(server: Rc<Server>, statement: Arc<Statement>, reply: Reply,
     resume(server, statement, reply, scan, None);
 }
 
-/// Runs `scan` for a request that needs its rows before it can be answered with `reply`.
+/// Runs `scan` on the latest rows, for a request that needs them before it can be answered with `reply`.
 pub(crate) async fn rows(
     server: &Rc<Server>,
     statement: &Statement,
     reply: &mut Reply,
     scan: Scan,
 ) -> Result<Vec<Row>, Error> {
-    match run(server, statement, reply, scan, None).await? {
+    let ticket = reply.running.ticket;
+    let steps = std::pin::pin!(run_separately(server, statement, reply, scan, None));
+    match server.requests().unless_stopped(ticket, steps).await?? {
         Found::Page(page) => Ok(page.rows),
         Found::Whole(_) => Err(Error::Server("internal error: a scan of a whole table ran as one transaction".into())),
     }
@@ -64,6 +70,14 @@ pub(crate) enum Found {
     /// One transaction has answered the whole statement.
     Whole(TxnResult),
     Page(Scanned),
+}
+
+/// The reads that a scan may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reads {
+    /// Only the transaction over all named partitions.
+    Atomic,
+    Separate,
 }
 
 /// Submits `bound`, the first [`ScanStep::Attempt`] of `scan`. Starts a task only if its result is not the whole answer.
@@ -165,22 +179,36 @@ async fn run_on_sources(
             attempted = None;
         }
         let again = reply.snapshot.clone().map(|snapshot| (snapshot, scan.clone()));
-        match (run_in_turns(server, statement, reply, scan, attempted.take()).await, again) {
+        match (isolated::run(server, statement, reply, scan, attempted.take()).await, again) {
             (Err(error), Some((snapshot, again))) if snapshot.falls_back(&error) => scan = again,
             (found, _) => return found,
         }
     }
 }
 
+/// Runs `scan` with as many reads as it needs, in the snapshot of `reply` if that has one.
+async fn run_separately(
+    server: &Rc<Server>,
+    statement: &Statement,
+    reply: &mut Reply,
+    scan: Scan,
+    attempted: Option<Outcome>,
+) -> Result<Found, Error> {
+    // The callers would otherwise each hold the large state of a scan.
+    let found = Box::pin(run_in_turns(server, statement, reply, scan, attempted, Reads::Separate)).await?;
+    Ok(found.expect("a scan that may take separate reads ends with its page"))
+}
+
 /// Runs `scan` in the memory that all scans share. If that is full, drops its rows and starts again with a turn of its own,
-/// and at last with all turns.
+/// and at last with all turns. Returns `None` if these `reads` do not suffice.
 async fn run_in_turns(
     server: &Rc<Server>,
     statement: &Statement,
     reply: &mut Reply,
     mut scan: Scan,
     mut attempted: Option<Outcome>,
-) -> Result<Found, Error> {
+    reads: Reads,
+) -> Result<Option<Found>, Error> {
     let config = server.config();
     let turns = &server.group().turns;
     let serial = config.result_max_bytes.saturating_mul(RESULTS_HELD_MAX).max(CONCURRENT_BYTES_MAX);
@@ -199,7 +227,7 @@ async fn run_in_turns(
             turn = acquired.map_err(|_| Error::Overloaded(why.into()))?.ok();
         }
         let holding = Rc::new(Holding::new(server, reserved));
-        let found = run_within(server, &holding, statement, reply, scan.clone(), attempted.take()).await;
+        let found = run_within(server, &holding, statement, reply, scan.clone(), attempted.take(), reads).await;
         if !holding.was_refused() {
             return found;
         }
@@ -217,7 +245,8 @@ async fn run_within(
     reply: &mut Reply,
     mut scan: Scan,
     mut attempted: Option<Outcome>,
-) -> Result<Found, Error> {
+    reads: Reads,
+) -> Result<Option<Found>, Error> {
     let prepared = prepared(statement)?;
     let max = server.config().result_max_bytes;
     let check_size = |scan: &Scan| match scan.size() > max {
@@ -247,6 +276,9 @@ async fn run_within(
         }
         scan.limit_steps(step_cost_max(server));
         let step = scan.step(prepared, &schema)?;
+        if reads == Reads::Atomic && !matches!(step, ScanStep::Attempt(_) | ScanStep::Done) {
+            return Ok(None);
+        }
         reply.meter.rounds += u32::from(!matches!(step, ScanStep::Take { .. } | ScanStep::Done));
         match step {
             ScanStep::Attempt(mut bound) => {
@@ -258,7 +290,7 @@ async fn run_within(
                 let result = reply.record(answer, txn_trace)?;
                 if matches!(result.outcome, Outcome::Rows(_)) {
                     reply.next_page = state_after_whole(&scan, statement, &result);
-                    return Ok(Found::Whole(result));
+                    return Ok(Some(Found::Whole(result)));
                 }
                 attempted = Some(result.outcome);
             }
@@ -290,7 +322,7 @@ async fn run_within(
                 {
                     accesses.insert(scan.explain_access(prepared, &schema));
                 }
-                return Ok(Found::Page(scan.finish(prepared, statement.text())));
+                return Ok(Some(Found::Page(scan.finish(prepared, statement.text()))));
             }
         }
     }

@@ -14,6 +14,7 @@ use crate::response::{put_node_event, put_schema_event};
 use crate::schema_events::changes;
 use crate::security::Security;
 use crate::security::lease::Renewals;
+use crate::snapshots::StatementSnapshots;
 use crate::statements::Statements;
 use crate::traces::{Traced, Traces};
 use cql_txn::{Bound, Schema, Value};
@@ -55,6 +56,7 @@ pub(crate) struct Server {
     admission: Admission,
     requests: Rc<Requests>,
     statements: Statements,
+    pub(crate) statement_snapshots: StatementSnapshots,
     outboxes: RefCell<Vec<Weak<Outbox>>>,
     /// The schema up to which change events have been sent.
     announced: RefCell<Arc<Schema>>,
@@ -75,6 +77,7 @@ impl Server {
             admission: Admission::new(group.config.in_flight_max, Arc::clone(&group.in_flight)),
             requests: Rc::new(Requests::new(backend.now_us(), member, group.members.len())),
             statements: Statements::new(&group),
+            statement_snapshots: StatementSnapshots::default(),
             outboxes: RefCell::default(),
             announced: RefCell::new(backend.schema()),
             closed_columns: RefCell::default(),

@@ -1,5 +1,9 @@
 //! The snapshot in which a request reads: its opening, its place in paging states, and its release.
 
+mod shared;
+
+pub(crate) use shared::{StatementSnapshot, StatementSnapshots};
+
 use crate::error::Error;
 use crate::reply::dropped;
 use crate::server::Server;
@@ -63,7 +67,7 @@ pub(crate) fn resume(server: &Server, token: &Token, sent: Option<i64>) {
     }
 }
 
-fn is_loss(error: &Error) -> bool {
+pub(crate) fn is_loss(error: &Error) -> bool {
     matches!(error, Error::Invalid(message) if Rejection::of_invalid(message) == Some(Rejection::SnapshotLost))
 }
 
@@ -93,8 +97,10 @@ pub(crate) enum Source {
     Transaction,
     /// The same, if that is a read of one partition, for which no write waits.
     Partition,
-    /// The latest rows in any case, because the statement has asked for no snapshot.
+    /// What the statement would read without its table's `local_reads`, because it has asked for no snapshot.
     Latest,
+    /// A [`StatementSnapshot`], which no paging state names.
+    Statement(Point),
     /// A snapshot of its own.
     Snapshot,
 }
@@ -132,6 +138,25 @@ impl SnapshotUse {
             source,
             fallback: None,
         }
+    }
+
+    /// The use of an open [`StatementSnapshot`].
+    pub(crate) fn of_statement(server: Rc<Server>, point: Point) -> Self {
+        Self {
+            server,
+            id: point.id,
+            token: OnceCell::new(),
+            opening: None,
+            is_of_transaction: false,
+            must_release: Cell::new(false),
+            source: Cell::new(Source::Statement(point)),
+            fallback: None,
+        }
+    }
+
+    /// Whether the request goes on as if it had never had a snapshot.
+    pub(crate) fn reads_latest(&self) -> bool {
+        self.source.get() == Source::Latest
     }
 
     /// Makes a new snapshot read the `recent` moment instead, and otherwise the `fallback`.
@@ -200,7 +225,7 @@ impl SnapshotUse {
     /// Opens the snapshot unless it is open. `None` if the request reads the latest rows.
     pub(crate) async fn point(&self) -> Result<Option<Point>, Error> {
         match self.source.get() {
-            Source::Moment(point, _) => Ok(Some(point)),
+            Source::Moment(point, _) | Source::Statement(point) => Ok(Some(point)),
             Source::Transaction | Source::Partition | Source::Latest => Ok(None),
             Source::Snapshot => Ok(Some(self.token.get_or_try_init(|| self.open()).await?.point)),
         }
@@ -229,7 +254,7 @@ impl SnapshotUse {
                 let first = || Some(self.opening.as_ref()?.draft.at_moment(point));
                 return Some(self.token.get().cloned().or_else(first)?.encode(&next));
             }
-            Source::Transaction | Source::Partition | Source::Latest => return next,
+            Source::Transaction | Source::Partition | Source::Latest | Source::Statement(_) => return next,
             Source::Snapshot => {}
         }
         let token = self.token.get()?;

@@ -221,6 +221,8 @@ pub enum Mutant {
     SnapshotSkipsNamedWrites,
     /// A replica that has pinned its rows after a later write serves the snapshot.
     SnapshotPinnedLate,
+    /// The snapshot of a statement gets its time from the first replica that answers.
+    StatementSnapshotTrustsOneReplica,
     /// A replica serves a snapshot of rows that it has received since it pinned its own.
     SnapshotIgnoresMoves,
     /// Feed: a rebuild does not record that a shard has lost its changes.
@@ -285,7 +287,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 138] = [
+    pub const ALL: [Self; 139] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -394,6 +396,7 @@ impl Mutant {
         Self::LocalReadTrustsClock,
         Self::SnapshotSkipsNamedWrites,
         Self::SnapshotPinnedLate,
+        Self::StatementSnapshotTrustsOneReplica,
         Self::SnapshotIgnoresMoves,
         Self::FeedHidesGap,
         Self::FeedIgnoresRestore,

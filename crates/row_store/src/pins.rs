@@ -226,11 +226,14 @@ impl Pins {
             if used <= budget.bytes_max / 4 * 3 || bytes == 0 {
                 return;
             }
-            let retained = self.pins.iter().position(|pin| pin.is_retained);
+            let retained = self.pins.iter().position(|pin| pin.is_retained && !pin.id.is_of_statements());
             if retained.is_none() && used <= budget.bytes_max {
                 return;
             }
-            self.pins.remove(retained.unwrap_or(0));
+            // A statement can start again by itself, and the client of an open snapshot cannot.
+            let of_statements = || self.pins.iter().position(|pin| pin.id.is_of_statements());
+            let dropped = retained.or_else(of_statements).unwrap_or(0);
+            self.pins.remove(dropped);
         }
     }
 }
@@ -258,5 +261,22 @@ mod tests {
         assert_eq!(kept_at(250), [true, true, true]);
         assert_eq!(kept_at(500), [true, false, true]);
         assert_eq!(kept_at(501), [false, false, true]);
+    }
+
+    #[test]
+    fn the_pin_of_a_statement_may_fill_the_budget_but_costs_no_open_pin_its_place() {
+        let mut pins = Pins { budget: Some(Arc::new(PinBudget::new(1000))), ..Pins::default() };
+        let ids = [SnapshotId { number: 1, secret: 0 }, SnapshotId::of_statements(2)];
+        for id in ids {
+            pins.pin(id, Arc::new(MemoryFiles::default()), None);
+        }
+        pins.restrict(ids[1], vec![TableId(64)]);
+        for (bytes, kept) in [(500, [true, true]), (501, [true, false])] {
+            for pin in &mut pins.pins {
+                pin.recorded_bytes = bytes;
+            }
+            pins.keep_budget();
+            assert_eq!(ids.map(|id| pins.get(id).is_some()), kept);
+        }
     }
 }

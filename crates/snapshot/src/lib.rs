@@ -15,6 +15,11 @@
 //!
 //! Local reads use [`Moments`], which replicas hold in advance.
 //!
+//! A *statement snapshot* serves statements that must see whole transactions, but have not asked for a snapshot. It takes
+//! the same steps, so the same argument holds. It pins one table, has no token, and counts against no client's limit. Each
+//! round ends as soon as the replicas that have answered suffice, which is all that steps 1 and 2 need. Statements may share
+//! it if they have begun before step 1, because T is then above every transaction that was acknowledged before any of them.
+//!
 //! Any request may be repeated. A read changes nothing, and the replicas retain a snapshot after its last page.
 //!
 //! The crate performs no I/O, and reads no clock.

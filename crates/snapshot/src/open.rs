@@ -4,7 +4,7 @@ use crate::poll::Poll;
 use crate::{Error, Response};
 use feed::{Env, coverage};
 use protocol::message::{SnapshotId, SnapshotReply, SnapshotStep};
-use protocol::{Hlc, Hooks, Micros, Mutant, NodeSet};
+use protocol::{Hlc, Hooks, Micros, Mutant, NodeSet, Range, Topology};
 use std::collections::BTreeSet;
 
 /// After this time the snapshot opens without the replication groups whose replicas are silent.
@@ -24,14 +24,20 @@ impl Open {
     }
 
     pub(crate) fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>, age: Micros) -> Option<Result<Response, Error>> {
-        let nodes = env.topology.voters();
+        let nodes = self.replicas(env.topology);
         self.poll.ask(env, &nodes);
         let served = self.poll.served();
-        let covered = self.covered(env, &served);
+        let mut covered = self.covered(env, &served);
+        let is_of_statements = self.id.is_of_statements();
+        if is_of_statements && !served.is_empty() && env.hooks.mutant(Mutant::StatementSnapshotTrustsOneReplica) {
+            covered.clone_from(&self.groups);
+        }
         // Each further replica that holds the snapshot lets it survive a failure, but is not worth a longer round trip.
         let distance =
             if covered == self.groups { env.distances.farthest_of(&served) } else { env.distances.farthest() };
-        if !self.poll.has_heard_all(env, distance) {
+        // A statement starts again if it loses its snapshot, so it waits for no further replica at all.
+        let is_enough = is_of_statements && covered == self.groups;
+        if !is_enough && !self.poll.has_heard_all(env, distance) {
             return None;
         }
         if covered != self.groups {
@@ -61,6 +67,15 @@ impl Open {
         self.poll = Poll::new(self.id, SnapshotStep::Fix(at));
         self.poll.ask(env, &nodes);
         None
+    }
+
+    /// The nodes that pin their rows.
+    fn replicas(&self, topology: &Topology) -> NodeSet {
+        if !self.id.is_of_statements() {
+            return topology.voters();
+        }
+        let shards = self.groups.iter().flat_map(|group| topology.shards_in(Range::whole(*group)));
+        shards.fold(NodeSet::new(), |all, (_, shard)| all.union(shard.nodes()))
     }
 
     fn covered<H: Hooks>(&self, env: &Env<'_, H>, nodes: &NodeSet) -> BTreeSet<u8> {

@@ -8,7 +8,7 @@ use feed::Env;
 use protocol::message::{
     RangeRead, Reply, SnapshotId, SnapshotOrigin, SnapshotReply, SnapshotScope, SnapshotStep, SnapshotTerms,
 };
-use protocol::{Blob, Bytes, GroupSet, Hlc, Hooks, Key, Micros, NodeId, NodeSet};
+use protocol::{Blob, Bytes, GroupSet, Hlc, Hooks, Key, Micros, NodeId, NodeSet, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The time after which an operation fails.
@@ -27,6 +27,8 @@ pub enum Request {
     ///
     /// An origin needs cluster version 6, and so do [`Self::Resume`] and [`Self::Finish`].
     Open(SnapshotId, SnapshotTerms, Option<SnapshotOrigin>, BTreeSet<u8>),
+    /// Open a [statement snapshot](SnapshotId::of_statements) of a table in this group. It needs cluster version 7.
+    OpenTable(SnapshotId, TableId, u8),
     /// Tell the replicas that the client has come back with the token, in a request with this timestamp.
     Resume(SnapshotId, Option<i64>),
     /// Tell the replicas that the last page is read. They retain the snapshot, because the client may ask for it again.
@@ -101,6 +103,11 @@ impl Operation {
                     None => SnapshotStep::Pin(terms),
                 };
                 Work::Open(Box::new(Open::new(id, pin, groups)))
+            }
+            Request::OpenTable(id, table, group) => {
+                // Most statements end before a renewal is due.
+                renewals.take_turn(id, Notice::Renew, now);
+                Work::Open(Box::new(Open::new(id, SnapshotStep::PinTable(table), BTreeSet::from([group]))))
             }
             // The moment of a local read belongs to no client.
             Request::Resume(id, _) | Request::Finish(id) | Request::Release(id) if id.is_moment() => Work::Nothing,

@@ -141,7 +141,7 @@ impl Token {
                 binding.definitions.len() == self.tables.len()
                     && (id == SnapshotId::of_moment(self.point.at) || binding.id(id.number, &self.tables) == id)
             }
-            None => !Binding::is_required(id),
+            None => !Binding::is_required(id) && !id.is_of_statements(),
         }
     }
 

@@ -178,6 +178,7 @@ impl Search {
             Mutant::SnapshotTrustsClock | Mutant::SnapshotSkipsNamedWrites | Mutant::SnapshotPinnedLate => {
                 (Swarm, None, 5000, &["T-SNAPSHOT"])
             }
+            Mutant::StatementSnapshotTrustsOneReplica => (Swarm, None, 5000, &["T-SNAPSHOT"]),
             Mutant::LocalReadSkipsComparison | Mutant::LocalReadTrustsClock => (Swarm, None, 5000, &["T-SNAPSHOT"]),
             Mutant::AnyReplicaRulesOutBundle => (Reshape, None, 10_000, LOST),
             Mutant::SnapshotIgnoresMoves => (Reshape, None, 5000, &["T-SNAPSHOT"]),

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 52] = [
+const ONLY_SCRIPTED: [Mutant; 53] = [
     Mutant::WithdrawalClosesNothing,
     Mutant::WithdrawsFromOneReplica,
     Mutant::DelegateRunsCopies,
@@ -65,6 +65,7 @@ const ONLY_SCRIPTED: [Mutant; 52] = [
     Mutant::SnapshotTrustsClock,
     Mutant::SnapshotSkipsNamedWrites,
     Mutant::SnapshotPinnedLate,
+    Mutant::StatementSnapshotTrustsOneReplica,
     Mutant::SnapshotIgnoresMoves,
     Mutant::FeedIgnoresRestore,
     Mutant::CaptureNeedsAllGroups,

@@ -28,6 +28,8 @@ pub(super) enum PinState {
     Displaced,
     /// Retained for local reads. Moments have a limit of their own.
     Moment,
+    /// Retained for statements that are running. These have a limit of their own too.
+    Statement,
 }
 
 impl PinState {
@@ -66,6 +68,7 @@ impl PinnedSnapshot {
             PinState::Finished => Some("finished"),
             PinState::Displaced => Some("displaced"),
             PinState::Moment => Some("local_reads"),
+            PinState::Statement => Some("statement"),
         }
     }
 
@@ -145,7 +148,7 @@ impl Pins {
     }
 
     fn client_count(&self) -> usize {
-        self.held.keys().filter(|id| !id.is_moment()).count()
+        self.held.keys().filter(|id| id.is_of_client()).count()
     }
 
     fn open_count(&self) -> usize {
@@ -169,7 +172,7 @@ impl Pins {
     /// thus evicts only its own.
     fn next_to_evict(&self) -> Option<SnapshotId> {
         let mut by_kind = BTreeMap::<_, Vec<_>>::new();
-        for (id, pin) in self.held.iter().filter(|(id, pin)| !pin.is_open() && !id.is_moment()) {
+        for (id, pin) in self.held.iter().filter(|(id, pin)| !pin.is_open() && id.is_of_client()) {
             by_kind.entry((&pin.terms.role, pin.state)).or_default().push((pin.renewed, *id));
         }
         by_kind.into_values().max_by_key(Vec::len)?.into_iter().min().map(|(_, id)| id)

@@ -10,7 +10,8 @@ use crate::scan::{self, Found};
 use crate::server::{Server, size_of_values};
 use crate::statement::{Explain, Statement};
 use cql_txn::{
-    Bound, HeldValues, Moment, Outcome, Page, Paging, Prepared, Property, Row, Schema, Storage, TxnResult, Value,
+    Bound, HeldValues, Isolation, Moment, Outcome, Page, Paging, Prepared, Property, Row, Schema, Storage, TxnResult,
+    Value,
 };
 use protocol::TxnKind;
 use std::collections::BTreeSet;
@@ -74,7 +75,17 @@ impl Session {
             Err(error) if cql_txn::is_plan_too_large(&error) => return Err(too_large()),
             properties => properties?,
         };
-        properties.push(("guarantee", guarantee(explained, prepared, quorum, parameters.quorum.consistency)));
+        let page_size = parameters.page.size.unwrap_or(PAGE_ROWS);
+        let mut isolation = Isolation::Never;
+        if scan::has_statement_snapshots(&self.server) {
+            let page = Page { size: Some(page_size), state: None };
+            let paging = Paging { page, text: explained.text(), bytes_max: self.server.config().result_max_bytes };
+            if let Some(scan) = prepared.scan(values, Some(&moment), schema, paging, version)? {
+                isolation = scan.isolation();
+            }
+        }
+        properties
+            .push(("guarantee", guarantee(explained, prepared, quorum, parameters.quorum.consistency, isolation)));
         let writes = prepared.accesses().iter().any(|access| access.is_written);
         if explain.analyzes && writes {
             properties.push(("analysis", "not run, because the statement writes".to_owned()));
@@ -94,7 +105,7 @@ impl Session {
             statement: Arc::clone(explained),
             values: HeldValues::of(values),
             moment,
-            page_size: parameters.page.size.unwrap_or(PAGE_ROWS),
+            page_size,
         };
         drop(spawn_local(async move {
             match analysis.run(&mut reply).await {
@@ -111,12 +122,22 @@ fn rows_of(properties: Vec<Property>) -> Vec<Row> {
 }
 
 /// What the client can rely on at its `consistency` level.
-fn guarantee(statement: &Statement, prepared: &Prepared, quorum: Option<QuorumOptions>, consistency: u16) -> String {
+fn guarantee(
+    statement: &Statement,
+    prepared: &Prepared,
+    quorum: Option<QuorumOptions>,
+    consistency: u16,
+    isolation: Isolation,
+) -> String {
     if let Some(within) = statement.local_read.as_ref().and_then(|local| local.within(consistency)) {
         return format!("a local read, which is at most {} ms old", within.0 / 1000);
     }
     let text = match quorum.map(|options| options.form) {
         None if statement.uses_snapshot => "one snapshot for all pages",
+        None if prepared.lists_partitions() && isolation == Isolation::Always => "one snapshot for each page",
+        None if prepared.lists_partitions() && isolation != Isolation::Never => {
+            "one snapshot if the result fits one page; otherwise each row is linearizable"
+        }
         None if prepared.lists_partitions() => "each row is linearizable; the result is no snapshot",
         None if prepared.is_paged() => {
             "strictly serializable if the result fits one page; otherwise each row is linearizable"

@@ -279,6 +279,10 @@ impl Backend for NodeProxy {
         self.ask(move |node, tell| node.use_snapshot(request, tell), answer);
     }
 
+    fn has_snapshots(&self) -> bool {
+        true
+    }
+
     fn has_distant_peers(&self) -> bool {
         !self.view.suspicions.load().distances.is_empty()
     }

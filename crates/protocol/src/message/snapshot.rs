@@ -3,7 +3,7 @@
 use super::{KeysListed, ListKeys, RangeDeps, RangeRead, ReadOk, ReadRange, Survey, Surveyed};
 use crate::bytes::{Blob, Bytes};
 use crate::deps::Deps;
-use crate::key::{Key, Range};
+use crate::key::{Key, Range, TableId};
 use crate::timestamp::Hlc;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,27 @@ pub struct SnapshotId {
     pub number: u64,
     /// Only the snapshot's client knows it, so a reader of a listing can neither renew nor release the snapshot.
     pub secret: u64,
+}
+
+/// The secret in the id of every statement snapshot.
+const OF_STATEMENTS: u64 = u64::from_be_bytes(*b"no token");
+
+impl SnapshotId {
+    /// The id of a *statement snapshot*, which a coordinator holds while it computes one page of some statements. No client
+    /// gets a token of it.
+    pub const fn of_statements(number: u64) -> Self {
+        Self { number, secret: OF_STATEMENTS }
+    }
+
+    /// Whether it is the id of a statement snapshot.
+    pub const fn is_of_statements(self) -> bool {
+        self.secret == OF_STATEMENTS
+    }
+
+    /// Whether the snapshot belongs to a client, and so counts against the limits of [`SnapshotTerms`].
+    pub const fn is_of_client(self) -> bool {
+        !self.is_moment() && !self.is_of_statements()
+    }
 }
 
 /// A request about a snapshot, to all stores of a node. Its id has the shape of a [`super::ReadResolved`].
@@ -50,6 +71,8 @@ pub enum SnapshotStep {
     Finish,
     /// Prepare local reads. The snapshot's id is not used. It needs cluster version 6.
     Survey(Survey),
+    /// [`Self::Pin`] of one table, for a [statement snapshot](SnapshotId::of_statements). It needs cluster version 7.
+    PinTable(TableId),
 }
 
 /// The request that opens a snapshot. A driver may send it several times, and then uses only one of the snapshots.
@@ -185,5 +208,12 @@ mod tests {
         for (step, bytes) in pinned {
             assert_eq!(rmp_serde::to_vec(&step).unwrap(), bytes);
         }
+    }
+
+    #[test]
+    fn the_opening_of_a_statement_snapshot_is_pinned() {
+        let request =
+            UseSnapshot { id: SnapshotId::of_statements(1), step: Box::new(SnapshotStep::PinTable(TableId(64))) };
+        assert_eq!(rmp_serde::to_vec(&request).unwrap(), b"\x92\x92\x01\xcfno token\x81\xa8PinTable\x40");
     }
 }

@@ -18,6 +18,12 @@ impl Script {
         self.world.await_snapshot(number).map(|_| number)
     }
 
+    /// Like [`Self::open_snapshot`], for a statement that has not asked for one.
+    pub fn open_statement_snapshot(&mut self, node: u32) -> Result<usize, Error> {
+        let number = self.world.open_statement_snapshot(NodeId(node));
+        self.world.await_snapshot(number).map(|_| number)
+    }
+
     /// Sends the request that has opened a snapshot again, and returns the number of the copy's snapshot.
     pub fn repeat_opening(&mut self, number: usize, node: u32) -> Result<usize, Error> {
         let number = self.world.repeat_opening(number, NodeId(node));

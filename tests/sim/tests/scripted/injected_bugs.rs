@@ -8,7 +8,7 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 73] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 74] = [
     (late_bundle_has_no_effect_after_the_withdrawal, Mutant::WithdrawalClosesNothing),
     (replica_that_missed_the_bundle_does_not_end_the_search, Mutant::WithdrawsFromOneReplica),
     (copies_of_a_request_run_once, Mutant::DelegateRunsCopies),
@@ -34,6 +34,7 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 73] = [
     (snapshot_waits_for_an_earlier_write_and_leaves_out_a_later_one, Mutant::SnapshotSkipsNamedWrites),
     (delayed_transaction_does_not_enter_a_snapshot_that_was_read, Mutant::FeedClosesNothing),
     (replica_that_pins_after_a_later_write_serves_no_read, Mutant::SnapshotPinnedLate),
+    (statement_through_a_slow_clock_has_the_acknowledged_write, Mutant::StatementSnapshotTrustsOneReplica),
     (replica_that_has_missed_a_write_holds_no_later_moment, Mutant::LocalReadSkipsComparison),
     (clock_that_falls_back_makes_no_moment_newer, Mutant::LocalReadTrustsClock),
     (bundle_needs_no_vote_from_outside_the_electorate, Mutant::AnyReplicaRulesOutBundle),

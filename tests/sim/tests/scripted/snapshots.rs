@@ -24,6 +24,15 @@ fn restart(script: &mut Script, node: u32) {
 
 #[test]
 pub(crate) fn snapshot_through_a_slow_clock_has_the_acknowledged_write() {
+    read_through_a_slow_clock(Script::open_snapshot);
+}
+
+#[test]
+pub(crate) fn statement_through_a_slow_clock_has_the_acknowledged_write() {
+    read_through_a_slow_clock(Script::open_statement_snapshot);
+}
+
+fn read_through_a_slow_clock(open: fn(&mut Script, u32) -> Result<usize, Error>) {
     let mut script = Script::new(quiet());
     rule(&mut script, |m| drop_if(m.to == 3));
     for node in [1, 2] {
@@ -32,7 +41,7 @@ pub(crate) fn snapshot_through_a_slow_clock_has_the_acknowledged_write() {
     script.run_for(100);
     let write = append(&mut script, 1);
     rule(&mut script, |m| drop_if(m.to == 3 && !m.is(&["SnapshotReply", "UseSnapshot"])));
-    let snapshot = script.open_snapshot(3).unwrap();
+    let snapshot = open(&mut script, 3).unwrap();
     assert_eq!(first_list(&mut script, snapshot, 3), Ok(vec![write]));
     script.shift_clock(3, 1000);
     script.release();
@@ -124,6 +133,29 @@ fn snapshots_are_limited_in_number_idle_time_and_age() {
 
 fn open_ones(script: &Script, node: u32) -> Vec<usize> {
     script.held_snapshots(node).into_iter().filter(|(_, reason)| reason.is_none()).map(|(number, _)| number).collect()
+}
+
+#[test]
+fn statements_take_the_place_of_no_other_snapshot_and_open_with_a_replica_down() {
+    let mut script = Script::new(quiet());
+    let earlier = append(&mut script, 1);
+    let finished = script.open_snapshot(1).unwrap();
+    script.finish_snapshot(finished, 1);
+    let open = Vec::from_iter((0..5).map(|_| script.open_snapshot(1).unwrap()));
+    rule(&mut script, |m| drop_if(m.to == 3));
+    let statements = Vec::from_iter((0..20).map(|_| script.open_statement_snapshot(2).unwrap()));
+    assert!(script.open_snapshot(1).is_ok());
+    assert_eq!(script.open_snapshot(1), Err(Error::Full));
+    let statement = script.open_statement_snapshot(1).unwrap();
+    script.release();
+    append(&mut script, 1);
+    for snapshot in [statement, statements[0], finished, open[0]] {
+        assert_eq!(first_list(&mut script, snapshot, 3), Ok(vec![earlier]));
+    }
+    // Their coordinators never release them.
+    script.run_for(31_000);
+    assert!(!script.held_snapshots(1).values().any(|reason| *reason == Some("statement")));
+    script.finish();
 }
 
 #[test]

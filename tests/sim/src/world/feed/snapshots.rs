@@ -35,6 +35,9 @@ const LAST_ATTEMPTS: u64 = 20;
 /// The percentage of the requests that are sent twice.
 const COPY_PERCENT: u32 = 30;
 
+/// One in this many snapshots of a run is a statement snapshot.
+const STATEMENT_EVERY: usize = 3;
+
 /// The roles of the clients that choose their own requests.
 const ROLES: [&str; 2] = ["a", "b"];
 
@@ -176,7 +179,11 @@ impl World<'_> {
                     let rng = &mut self.consumer.snapshots.rng;
                     let role = ROLES[rng.index(ROLES.len())];
                     let is_of_version_6 = rng.percent(80);
-                    let (index, request) = self.draft_snapshot(Some(role), is_of_version_6);
+                    let (index, request) = if self.consumer.snapshots.started % STATEMENT_EVERY == 1 {
+                        self.draft_statement_snapshot()
+                    } else {
+                        self.draft_snapshot(Some(role), is_of_version_6)
+                    };
                     let snapshots = &mut self.consumer.snapshots;
                     snapshots.started += 1;
                     snapshots.clients[index].reads_left = Some(1 + snapshots.rng.below(READS_MAX));
@@ -212,6 +219,21 @@ impl World<'_> {
         let (index, request) = self.draft_snapshot(role, true);
         self.request_snapshot(index, node, request);
         index
+    }
+
+    /// Like [`Self::open_snapshot`], for a statement that has not asked for one.
+    pub(crate) fn open_statement_snapshot(&mut self, node: NodeId) -> usize {
+        let (index, request) = self.draft_statement_snapshot();
+        self.request_snapshot(index, node, request);
+        index
+    }
+
+    /// Like [`Self::draft_snapshot`]. Its client sends neither `Resume` nor `Finish`.
+    fn draft_statement_snapshot(&mut self) -> (usize, Request) {
+        let index = self.add_snapshot_client(None, false);
+        let id = SnapshotId::of_statements(index as u64);
+        self.consumer.snapshots.clients[index].id = id;
+        (index, Request::OpenTable(id, table(), self.options.group()))
     }
 
     /// Adds a client. Returns its index and its first request.
@@ -253,11 +275,12 @@ impl World<'_> {
     /// Makes a request beside those of the client with this index. Returns the index of the client that awaits it.
     fn request_beside(&mut self, index: usize, node: NodeId, mut request: Request) -> usize {
         let is_of_version_6 = self.consumer.snapshots.clients[index].is_of_version_6;
-        let is_first = matches!(request, Request::Open(..));
+        let is_first = matches!(request, Request::Open(..) | Request::OpenTable(..));
         let other = self.add_snapshot_client((!is_first).then_some(index), is_of_version_6);
         // The client port draws an id for each copy of a first request.
-        if let Request::Open(id, ..) = &mut request {
-            *id = self.consumer.snapshots.clients[other].id;
+        if let Request::Open(id, ..) | Request::OpenTable(id, ..) = &mut request {
+            id.number = other as u64;
+            self.consumer.snapshots.clients[other].id = *id;
         }
         self.request_snapshot(other, node, request);
         other
