@@ -15,7 +15,6 @@ pub(crate) enum Caveat {
     MappedAddress,
     NumberAsTimestamp,
     StaticListWithIn,
-    StaticRowIsNull,
     StaticsInFailedInsert,
     UuidBound,
 }
@@ -42,10 +41,6 @@ impl Caveat {
             Self::StaticListWithIn => {
                 "a static list is changed once, where Cassandra changes it for each row that IN names; change the \
                  list in a statement of its own"
-            }
-            Self::StaticRowIsNull => {
-                "a LET that finds only static values is null, where in Cassandra it is not; test one of its \
-                 columns, or set [cluster] null_inequality = \"cassandra\""
             }
             Self::StaticsInFailedInsert => {
                 "the result of IF NOT EXISTS has the stored static values, where Cassandra returns null for them"

@@ -62,7 +62,7 @@ impl Grouping {
         form.combines().then_some(Self {
             key: key.collect::<Option<_>>()?,
             aggregates: aggregates.collect::<Option<_>>()?,
-            wraps: form.on_overflow == OnOverflow::Wrap,
+            wraps: form.sum_rule == OnOverflow::Wrap,
             wanted: u32::MAX,
         })
     }

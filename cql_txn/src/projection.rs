@@ -42,6 +42,8 @@ pub(crate) struct Form {
     /// The rule of the table, and the name of each output in the message of an overflow.
     pub(crate) on_overflow: OnOverflow,
     pub(crate) places: Arc<[String]>,
+    /// The rule for the total of a `sum()`.
+    pub(crate) sum_rule: OnOverflow,
     /// For SELECT JSON, the name and type of each output.
     pub(crate) json: Option<Vec<(String, Type)>>,
     /// For GROUP BY, the values that the rows of a group share, starting with the partition key.
@@ -335,7 +337,7 @@ impl Projection {
     }
 
     fn new_group(form: &Form, key: Row, first: &[Option<&[u8]>]) -> Group {
-        let start = |of: &Aggregate| Running::of(Some(of.function), &of.ty, false, form.on_overflow);
+        let start = |of: &Aggregate| Running::of(Some(of.function), &of.ty, false, form.sum_rule);
         let running = form.inputs.iter().flatten().map(start).collect();
         Group { key, first: first.iter().map(|value| value.map(Vec::from)).collect(), running }
     }
@@ -374,7 +376,7 @@ impl Projection {
         let Some(Group { first, running, .. }) = self.group.take() else { return Ok(None) };
         let mut aggregates = Row::new();
         for (running, of) in running.into_iter().zip(self.form.inputs.iter().flatten()) {
-            running.check(&of.ty, self.form.on_overflow, &of.place, &mut self.evaluator.warnings)?;
+            running.check(&of.ty, self.form.sum_rule, &of.place, &mut self.evaluator.warnings)?;
             aggregates.push(running.finish(&of.ty));
         }
         self.output(&borrowed(&first), &aggregates).map(Some)

@@ -29,8 +29,6 @@ fn only_the_form_that_differs_warns() {
     let update = "UPDATE t SET _ WHERE p = 1 AND c IN (1, 2)";
     let transaction = &*format!("BEGIN TRANSACTION {update}; COMMIT TRANSACTION");
     let insert = "INSERT INTO t (p, c) VALUES _ IF NOT EXISTS";
-    let branch = "BEGIN TRANSACTION LET a = (SELECT * FROM t WHERE p = 1 _); \
-                  IF a IS NULL THEN DELETE FROM t WHERE p = 9; END IF COMMIT TRANSACTION";
     for (statement, differing, agreeing, expected) in [
         (select, "avg(d)", "sum(d) / count(d)", "rounded once"),
         (select, "avg(d + 1), avg(d)", "avg(v + 1)", "rounded once"),
@@ -42,7 +40,6 @@ fn only_the_form_that_differs_warns() {
         (transaction, "v += 1", "v = 1", "every row that IN names"),
         (insert, "(1, 1)", "(1, 2)", "stored static values"),
         (insert, "(1, 1)", "(2, 1)", "stored static values"),
-        (branch, "LIMIT 1", "AND c = 1", "only static values"),
     ] {
         let found = warnings(&statement.replace('_', differing), &[]);
         assert!(matches!(found[..], [only] if only.contains(expected)), "{differing}: {found:?}");

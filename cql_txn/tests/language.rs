@@ -1,7 +1,6 @@
 //! Language rules that SimpleBank does not cover: conditions, assignments, rows, DDL and validation.
 
 use crate::world::World;
-use cql_txn::ast::StatementKind;
 use cql_txn::{ChangeKind, Class, Outcome, Value};
 
 fn grid() -> World {
@@ -68,32 +67,26 @@ fn a_null_column_satisfies_only_not_equal_and_is_null() {
 }
 
 #[test]
-fn a_static_row_is_null_except_by_cassandras_rule() {
+fn a_static_row_is_not_null() {
     let mut world = grid();
     world.ok("CREATE TABLE club (a text, b int, c int, s int static, v int, PRIMARY KEY ((a, b), c))");
     world.ok("INSERT INTO club (a, b, s) VALUES ('', 1, 1)");
     world.ok("INSERT INTO club (a, b, c) VALUES ('', 2, 1)");
-    for (read, by_default, by_cassandras_rule) in [
-        ("* FROM club WHERE a = '' AND b = 1 LIMIT 1", false, true),
-        ("v FROM club WHERE a = '' AND b = 1 LIMIT 1", false, true),
-        ("* FROM club WHERE a = '' AND b = 1 AND c = 1", false, false),
-        ("* FROM club WHERE a = '' AND b = 1 AND c > 0 LIMIT 1", false, false),
-        ("v FROM club WHERE a = '' AND b = 2 LIMIT 1", true, true),
-        ("* FROM club WHERE a = '' AND b = 3 LIMIT 1", false, false),
+    for (read, holds) in [
+        ("* FROM club WHERE a = '' AND b = 1 LIMIT 1", true),
+        ("v FROM club WHERE a = '' AND b = 1 LIMIT 1", true),
+        ("* FROM club WHERE a = '' AND b = 1 AND c = 1", false),
+        ("* FROM club WHERE a = '' AND b = 1 AND c > 0 LIMIT 1", false),
+        ("v FROM club WHERE a = '' AND b = 2 LIMIT 1", true),
+        ("* FROM club WHERE a = '' AND b = 3 LIMIT 1", false),
     ] {
         // The second form runs as an expression.
         for condition in ["r IS NOT NULL", "NOT (r IS NULL)"] {
             let text =
                 txn(&format!("LET r = (SELECT {read}); IF {condition} THEN INSERT INTO notes (id) VALUES (1); END IF"));
-            let mut parsed = cql_txn::parse(&text).unwrap();
-            for holds in [by_default, by_cassandras_rule] {
-                world.ok("DELETE FROM notes WHERE id = 1");
-                let prepared = cql_txn::prepare(&parsed, &world.schema(), Some("bank")).unwrap();
-                world.execute(&prepared, &[]).unwrap();
-                assert_eq!(world.rows_of("SELECT id FROM notes WHERE id = 1").len(), usize::from(holds), "{text}");
-                let StatementKind::Transaction(transaction) = &mut parsed.kind else { panic!("{text}") };
-                transaction.use_cassandras_nulls();
-            }
+            world.ok("DELETE FROM notes WHERE id = 1");
+            world.ok(&text);
+            assert_eq!(world.rows_of("SELECT id FROM notes WHERE id = 1").len(), usize::from(holds), "{text}");
         }
     }
 }

@@ -1,17 +1,27 @@
-//! Strict tables, and the warnings of ordinary ones about an overflow.
+//! Strict arithmetic, which is the default, and the warnings of tables with `strict = false`.
 
 use crate::bundles::{bind, run_bundle};
 use crate::interactive::Client;
 use crate::paging::Pager;
 use crate::world::World;
-use cql_txn::{Action, Class, Once, Outcome, Page};
+use cql_txn::{Action, Class, Once, Outcome, Page, Schema};
 use protocol::ClusterVersion;
 
-/// `s` and `sn` are strict, and `o` and `n` are their ordinary twins. Row 1 has the least values, row 2 the greatest, and row
+/// `s` and `sn` have no options, and `o` and `n` are their twins with `strict = false`. Row 1 has the least values, row 2 the greatest, and row
 /// 3 small ones. Row 4 has only nulls, and there is no row 9.
 fn world() -> World {
+    world_at(ClusterVersion::LATEST, "", " WITH strict = false")
+}
+
+/// Likewise for the tables that are strict, and those that are not, at cluster version 6.
+fn world_at_v6() -> World {
+    world_at(ClusterVersion::V6, " WITH strict = true", "")
+}
+
+fn world_at(version: ClusterVersion, strict: &str, lenient: &str) -> World {
     let mut world = World::new();
-    for (table, counters, options) in [("s", "sn", " WITH strict = true"), ("o", "n", "")] {
+    world.version = version;
+    for (table, counters, options) in [("s", "sn", strict), ("o", "n", lenient)] {
         world.ok(&format!(
             "CREATE TABLE {table} (p int PRIMARY KEY, t tinyint, h smallint, i int, b bigint, v varint, d double, \
              e decimal, x text, l list<int>){options}"
@@ -40,7 +50,7 @@ fn assert_fails(world: &mut World, text: &str, words: &[&str]) {
     assert_eq!(world.writes.len(), before, "{text}");
 }
 
-/// Asserts that `text` fails with the strict tables in the places of `$t` and `$n`, and warns with the ordinary ones.
+/// Asserts that `text` fails with the strict tables in the places of `$t` and `$n`, and warns with the others.
 #[track_caller]
 fn assert_overflows(text: &str, words: &[&str]) {
     let mut world = world();
@@ -226,14 +236,32 @@ fn each_table_of_a_transaction_keeps_its_own_rule() {
 fn a_selector_that_could_fail_after_the_commit_is_refused() {
     let mut world = world();
     let text = |selector: &str| txn(&format!("SELECT {selector} FROM s WHERE p = 3; UPDATE o SET i = 0 WHERE p = 3;"));
-    assert_fails(&mut world, &text("i + 1"), &["read the row with LET"]);
-    assert_eq!(world.rows_of(&text("CAST(i AS bigint)")), [["1"]]);
+    for selector in [
+        "i + 1",
+        "i / 0",
+        "i % i",
+        "v / v",
+        "e / e",
+        "CAST(d AS decimal)",
+        "[i]",
+        "log(v)",
+        "blobAsInt(textAsBlob(x))",
+        "toDate(toTimestamp(b))",
+        "toJson(i % i)",
+    ] {
+        assert_fails(&mut world, &text(selector), &["might fail after the commit", "read the row with LET"]);
+    }
+    for selector in ["CAST(i AS bigint)", "d / 0", "toJson(l)", "x + 'b'", "collection_max(l)", "now()"] {
+        assert_eq!(world.rows_of(&text(selector)).len(), 1, "{selector}");
+    }
+    let by_reference = "LET a = (SELECT i FROM s WHERE p = 3); SELECT a.i / 0; UPDATE s SET i = 0 WHERE p = 3;";
+    assert_fails(&mut world, &txn(by_reference), &["division by zero"]);
 }
 
-/// The partitions 0 to 19 of a strict and an ordinary table each add up to one, although their first three rows overflow.
+/// The partitions 0 to 19 of a strict and a lenient table each add up to one, although their first three rows overflow.
 fn summed() -> Pager {
     let mut world = World::new();
-    for (table, options) in [("s", " WITH strict = true"), ("o", "")] {
+    for (table, options) in [("s", ""), ("o", " WITH strict = false")] {
         world.ok(&format!("CREATE TABLE {table} (p int, c int, v int, PRIMARY KEY (p, c)){options}"));
         for p in 0..20 {
             for (c, v) in [2_000_000_000, 1, 2_000_000_000, -2_000_000_000, -2_000_000_000].into_iter().enumerate() {
@@ -271,19 +299,10 @@ fn only_the_whole_sum_must_fit_however_its_rows_are_read() {
                         (&Some(i32::to_be_bytes(total).into()), 0),
                         "{rest}"
                     );
+                    let error = page(table, "c < 3").unwrap_err().message;
+                    assert!(error.contains(&format!("bank.{table}")), "{error}");
+                    assert!(error.contains("sum() does not fit type int"), "{error}");
                 }
-                let error = page("s", "c < 3").unwrap_err();
-                assert!(
-                    error.message.contains("bank.s") && error.message.contains("sum() does not fit type int"),
-                    "{error}"
-                );
-                let wrapped = page("o", "c < 3").unwrap();
-                let expected = (4_000_000_001 * i64::from(total)) as i32;
-                assert_eq!(
-                    (&wrapped.rows[0][0], wrapped.warnings.len()),
-                    (&Some(expected.to_be_bytes().into()), 1),
-                    "{rest}"
-                );
             }
         }
     }
@@ -291,6 +310,7 @@ fn only_the_whole_sum_must_fit_however_its_rows_are_read() {
         pager.world.rows_of("SELECT avg(v), sum(CAST(v AS bigint)) FROM s WHERE p = 1 AND c < 3"),
         [["1333333333", "4000000001"]]
     );
+    assert_fails(&mut pager.world, "SELECT sum(v) FROM o WHERE p = 1 AND c < 3", &["overflow in bank.o.v"]);
     assert_fails(&mut pager.world, "SELECT sum(v) FROM s_by_c WHERE c = 0", &["overflow in bank.s_by_c.v"]);
 }
 
@@ -358,24 +378,87 @@ fn the_rows_of_a_view_do_not_depend_on_the_rule() {
 }
 
 #[test]
-fn only_a_transactional_table_can_be_strict() {
+fn a_table_of_any_kind_can_give_up_strictness_and_take_it_back() {
+    let is_strict = |schema: &Schema, name| schema.table("bank", name).unwrap().is_strict_at(ClusterVersion::V7);
     let mut world = world();
-    let create = "CREATE TABLE q (p int PRIMARY KEY) WITH transactional_mode = 'off'";
-    assert_fails(&mut world, &format!("{create} AND strict = true"), &["cannot be strict"]);
-    assert_fails(&mut world, "CREATE TABLE q LIKE s WITH transactional_mode = 'off'", &["strict = false"]);
-    let prepared = world.prepare("CREATE TABLE q (p int PRIMARY KEY) WITH strict = true").unwrap();
-    let Action::Ddl(ddl) = prepared.action() else { panic!("it is DDL") };
-    assert!(ddl.apply_signed(&world.schema()).unwrap_err().message.contains("a hardened table cannot be strict"));
-    world.ok(create);
-    assert_fails(&mut world, "ALTER TABLE q WITH strict = true", &["cannot be strict"]);
-    assert_fails(&mut world, "ALTER TABLE q WITH transactional_mode = 'full' AND strict = true", &["change of mode"]);
-    world.ok("ALTER TABLE q WITH transactional_mode = 'full'");
-    assert_fails(&mut world, "ALTER TABLE q WITH strict = true", &["change of mode"]);
+    for (text, expected) in [
+        ("CREATE TABLE q (p int PRIMARY KEY) WITH transactional_mode = 'off' AND strict = true", true),
+        ("ALTER TABLE q WITH strict = false", false),
+        ("ALTER TABLE q WITH strict = true", true),
+        ("ALTER TABLE q ADD v int", true),
+        ("ALTER TABLE q WITH transactional_mode = 'full' AND strict = false", false),
+        ("ALTER TABLE q WITH strict = true", true),
+    ] {
+        world.ok(text);
+        assert_eq!(is_strict(&world.schema(), "q"), expected, "{text}");
+    }
+    for expected in [false, true] {
+        let prepared = world.prepare(&format!("CREATE TABLE h (p int PRIMARY KEY) WITH strict = {expected}")).unwrap();
+        let Action::Ddl(ddl) = prepared.action() else { panic!("it is DDL") };
+        let signed = ddl.apply_signed(&world.schema()).unwrap();
+        assert_eq!(is_strict(&signed, "h"), expected);
+        assert!(!signed.table("bank", "h").unwrap().says_strict());
+    }
+}
+
+#[test]
+fn an_existing_table_becomes_strict_at_cluster_version_7_unless_it_has_opted_out() {
+    let mut world = world_at_v6();
+    world.ok("ALTER TABLE s WITH strict = false");
+    let credit = |table: &str| txn(&format!("UPDATE {table} SET i += 1 WHERE p = 9;"));
+    world.ok(&credit("o"));
+    let create = "CREATE TABLE q (p int PRIMARY KEY) WITH transactional_mode = 'off' AND strict = true";
+    assert_fails(&mut world, create, &["cannot be strict"]);
+    world.version = ClusterVersion::V7;
+    assert_fails(&mut world, &credit("o"), &["arithmetic on null in bank.o.i"]);
+    world.ok(&credit("s"));
+}
+
+#[test]
+fn a_number_beyond_the_range_of_a_float_is_refused() {
+    let mut world = World::new();
+    world.ok("CREATE TABLE f (p int PRIMARY KEY, f float, d double, l list<float>, e vector<float, 1>)");
+    let view = "CREATE MATERIALIZED VIEW w AS SELECT p, f FROM f WHERE p IS NOT NULL AND f < 1e39 PRIMARY KEY (f, p)";
+    for text in [
+        "UPDATE f SET f = 1e39 WHERE p = 1",
+        "UPDATE f SET f = -1000000000000000000000000000000000000000 WHERE p = 1",
+        "UPDATE f SET f = (float) 1e39 WHERE p = 1",
+        "UPDATE f SET f = 1e39 * 1 WHERE p = 1",
+        "UPDATE f SET f = CAST(1e39 AS float) WHERE p = 1",
+        "UPDATE f SET d = 1e309 WHERE p = 1",
+        "UPDATE f SET l = [1, 1e39] WHERE p = 1",
+        "UPDATE f SET e = [1e39] WHERE p = 1",
+        "UPDATE f SET f = fromJson('1e39') WHERE p = 1",
+        r#"INSERT INTO f JSON '{"p": 1, "d": 1e309}'"#,
+        r#"INSERT INTO f JSON '{"p": 1, "f": "1e39"}'"#,
+        "ALTER TABLE f ALTER f CHECK f < 1e39",
+        view,
+    ] {
+        assert!(world.error(text).message.contains("does not fit type"), "{text}: {}", world.error(text));
+    }
+    world.ok("UPDATE f SET f = 3.4028235e38, d = -Infinity, l = [Infinity, NaN, 1e-50] WHERE p = 1");
+}
+
+#[test]
+fn a_stored_constraint_or_view_with_such_a_number_goes_on_working() {
+    let mut world = World::new();
+    world.ok("CREATE TABLE f (p int PRIMARY KEY, f float CHECK f < 1e30)");
+    world.build("CREATE MATERIALIZED VIEW w AS SELECT * FROM f WHERE p IS NOT NULL AND f < 1e30 PRIMARY KEY (f, p)");
+    // Release 0.6.0 stored both texts with 1e39.
+    let mut stored = world.schema().encode();
+    let starts = Vec::from_iter((0..stored.len()).filter(|at| stored[*at..].starts_with(b"1e30")));
+    assert_eq!(starts.len(), 2);
+    for start in starts {
+        stored[start + 3] = b'9';
+    }
+    world.rows.get_mut(&cql_txn::schema_key(3)).unwrap().0.insert(protocol::SOLE_ENTRY.into(), stored.into());
+    world.ok("INSERT INTO f (p, f) VALUES (1, 1e35)");
+    assert_eq!(world.rows_of("SELECT p FROM w WHERE f = 1e35"), [["1"]]);
 }
 
 #[test]
 fn the_option_and_the_warning_wait_for_cluster_version_6() {
-    let mut world = world();
+    let mut world = world_at_v6();
     world.version = ClusterVersion::V5;
     assert_fails(&mut world, "ALTER TABLE o WITH strict = true", &["requires cluster version 6"]);
     assert_fails(&mut world, "CREATE TABLE u (p int PRIMARY KEY) WITH strict = true", &["requires cluster version 6"]);
@@ -389,7 +472,7 @@ fn the_option_and_the_warning_wait_for_cluster_version_6() {
 /// Every node computes the outcome from these bytes, so neither they nor the texts may change.
 #[test]
 fn the_formats_of_the_rules_are_pinned() {
-    let mut world = world();
+    let mut world = world_at_v6();
     let mut lines = Vec::new();
     for text in [
         "ALTER TABLE n WITH strict = true".to_owned(),

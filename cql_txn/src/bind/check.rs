@@ -7,6 +7,7 @@ use cql_schema::{Column, ColumnKind};
 use cql_syntax::ast::{Comparison, Constraint, ConstraintKind, Name, Term, TermKind};
 use cql_syntax::print::Constraints;
 use cql_value::error::Error;
+use cql_value::overflow::check_literal;
 use cql_value::{Type, from_text, is_number};
 
 /// The longest text of a column's constraints. Every write to the table carries it.
@@ -21,6 +22,13 @@ pub(super) fn stored_text(column: &Column, all: &[Constraint]) -> Result<String,
         {
             let message = format!("a constraint of column {} cannot name column {}", column.name, name.text);
             return Err(Error::invalid(name.at, message));
+        }
+        // Only a new constraint is held to the range of a float. A stored one must go on binding.
+        if let ConstraintKind::Compare(_, _, term) = &constraint.kind
+            && let Some(bound) = constant(&term.kind)
+        {
+            check_literal(&column.ty, bound)
+                .map_err(|why| Error::invalid(term.at, format!("a constraint of column {}: {why}", column.name)))?;
         }
         let own = rule(column, constraint)?;
         if rules.iter().any(|earlier| exclude_each_other(&column.ty, earlier, &own)) {

@@ -5,7 +5,7 @@ use crate::caveat::{Caveat, is_mapped_address};
 use crate::template::Source;
 use cql_syntax::ast::{Term, TermKind};
 use cql_value::error::{At, Error};
-use cql_value::{ScalarText, Type, composite, from_text};
+use cql_value::{ScalarText, Type, composite};
 use std::borrow::Cow;
 
 /// The most bytes of types that the values of one statement may copy. A user type can expand to megabytes.
@@ -62,7 +62,7 @@ impl Binder<'_> {
             }
             (ty, TermKind::Tuple(terms)) if is_parenthesized(ty, terms) => self.source_of(spec, &terms[0]),
             (ty, kind) => match constant(kind) {
-                Some(constant) => from_text(ty, constant).map(Source::Bytes).map_err(wrong),
+                Some(constant) => self.literal_value(ty, constant).map(Source::Bytes).map_err(wrong),
                 None => self.composite_of(&spec, part_types(ty, kind).map_err(wrong)?, term),
             },
         }

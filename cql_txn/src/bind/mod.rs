@@ -60,9 +60,12 @@ pub fn prepare_at(
     keyspace: Option<&str>,
     version: ClusterVersion,
 ) -> Result<Prepared, Error> {
-    if let Some(action) = schema_action(&statement.kind, schema, keyspace)? {
-        if let Action::Ddl(ddl) = &action {
+    if let Some(mut action) = schema_action(&statement.kind, schema, keyspace)? {
+        if let Action::Ddl(ddl) = &mut action {
             view::check_new(ddl, schema)?;
+            if let Some(restated) = ddl.restating_strict(schema, version) {
+                *ddl = restated;
+            }
         }
         return match statement.markers.first() {
             Some(marker) => Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers")),
@@ -81,7 +84,7 @@ pub fn prepare_at(
         _ => return Err(Error::server("internal error: the binder does not handle this schema statement")),
     };
     binder.check_storage()?;
-    binder.refuse_late_overflow()?;
+    binder.refuse_late_failure()?;
     let checks = check::of_writes(&binder.tables)?;
     let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
     let views_and_images = ViewsAndImages::of(schema, written)?;
@@ -135,7 +138,7 @@ struct UsedLet<'a> {
 struct Binder<'a> {
     schema: &'a Schema,
     keyspace: Option<&'a str>,
-    /// Affects result types, how floats are added, and the warning of an overflow. Everything else follows the version at which values are bound.
+    /// Affects result types, how floats are added, and the rule for an overflow. Everything else follows the version at which values are bound.
     version: ClusterVersion,
     markers: &'a [Marker],
     variables: Vec<Option<ColumnSpec>>,
@@ -149,11 +152,9 @@ struct Binder<'a> {
     /// The size of the types that values have copied so far.
     type_bytes: usize,
     in_transaction: bool,
-    /// See [`cql_syntax::ast::Transaction::counts_static_row`].
-    counts_static_row: bool,
     /// Whether the caller holds the table's rows.
     is_local: bool,
-    /// Whether integers wrap in silence, whatever the tables say.
+    /// Whether integers wrap in silence and a literal may become infinite, whatever the tables say.
     ignores_overflow: bool,
     /// What the names in an expression stand for.
     scope: Scope,
@@ -188,7 +189,6 @@ impl<'a> Binder<'a> {
             hidden: 0,
             type_bytes: 0,
             in_transaction: false,
-            counts_static_row: false,
             is_local: false,
             ignores_overflow: false,
             scope: Scope::Constants,
@@ -234,9 +234,7 @@ impl<'a> Binder<'a> {
             self.template.page_header =
                 Some(Header { dropped: vec![used.table.dropped_ids()], omits_columns, ..Header::default() });
         }
-        let computes = self.plan_computes();
-        let rule_of = |table| if computes { self.rule_of(table) } else { OnOverflow::Wrap };
-        let plan_tables = Vec::from_iter(self.tables.iter().enumerate().map(|(index, used)| used.plan(rule_of(index))));
+        let plan_tables = Vec::from_iter(self.tables.iter().zip(self.plan_rules()).map(|(used, rule)| used.plan(rule)));
         let Self { mut template, tables, variables, schema, extras, type_bytes, .. } = self;
         template.seal(&plan_tables);
         template.tables = tables.iter().map(|used| used.table_use(schema)).collect();

@@ -32,6 +32,7 @@ impl Binder<'_> {
     ) -> Result<Vec<ColumnSpec>, Error> {
         let place = self.tables[table].spec(self.column_at(table, 0));
         self.form().on_overflow = self.rule_of(table);
+        self.form().sum_rule = self.sum_rule_of(table);
         self.form().places = selectors.iter().map(|selector| self.selector_place(table, &selector.term)).collect();
         let mut specs = Vec::with_capacity(selectors.len());
         for Selector { term, alias } in selectors {

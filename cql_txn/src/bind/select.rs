@@ -202,7 +202,7 @@ impl Binder<'_> {
             }
             if function == Function::Sum && integer_width(&spec.ty).is_some() {
                 let place = format!("{}.{}.{}", spec.keyspace, spec.table, spec.name).into();
-                let summed = Summed { rule: self.rule_of(table), place };
+                let summed = Summed { rule: self.sum_rule_of(table), place };
                 self.template.summed.push((column, summed));
             }
             self.prefers_v2 |=

@@ -8,6 +8,8 @@ use crate::plan::Op;
 use cql_schema::Table;
 use cql_syntax::ast::Term;
 use cql_value::error::{At, Error};
+use cql_value::overflow::check_literal;
+use cql_value::{ScalarText, Type, from_text};
 use protocol::ClusterVersion;
 
 /// A longer name is cut off in a message. A prepared statement keeps one for each of its expressions.
@@ -26,8 +28,8 @@ impl Binder<'_> {
         let base = table.and_then(Table::view).and_then(|view| self.schema.table(keyspace, view.base));
         if self.ignores_overflow {
             OnOverflow::Wrap
-        } else if base.or(table).is_some_and(Table::is_strict) {
-            // A table becomes strict only at cluster version 6, even if this node has yet to learn of that version.
+        } else if base.or(table).is_some_and(|table| table.is_strict_at(self.version)) {
+            // A table says `strict = true` only from cluster version 6, even if this node has yet to learn of that version.
             OnOverflow::Fail
         } else if self.version >= ClusterVersion::V6 {
             OnOverflow::Warn
@@ -39,6 +41,19 @@ impl Binder<'_> {
     pub(super) fn rule_of(&self, table: usize) -> OnOverflow {
         let used = &self.tables[table];
         self.rule_in(&used.keyspace.name, Some(used.table))
+    }
+
+    /// The rule for `sum()` over a table. A wrapped total is of no use, so from cluster version 7 no table allows one.
+    pub(super) fn sum_rule_of(&self, table: usize) -> OnOverflow {
+        if self.version >= ClusterVersion::V7 { OnOverflow::Fail } else { self.rule_of(table) }
+    }
+
+    /// Converts a literal. A number beyond the range of a float is refused, except in the stored text of a view.
+    pub(super) fn literal_value(&self, ty: &Type, literal: ScalarText<'_>) -> Result<Vec<u8>, String> {
+        if !self.ignores_overflow {
+            check_literal(ty, literal)?;
+        }
+        from_text(ty, literal)
     }
 
     /// The site of a constant that is given to `spec`, or compared with it.
@@ -76,8 +91,20 @@ impl Binder<'_> {
         }
     }
 
-    /// Whether the execution of the plan computes a number. Any other plan carries no rule, and so keeps its old bytes.
-    pub(super) fn plan_computes(&self) -> bool {
+    /// The rule that the plan states for each table. A plan that computes no number states none, and so keeps its old bytes.
+    pub(super) fn plan_rules(&self) -> Vec<OnOverflow> {
+        // Only a SELECT has sums, and its plan computes nothing else.
+        let has_sums = !self.template.summed.is_empty();
+        let computes = self.plan_computes();
+        let rule_of = |table| match (has_sums, computes) {
+            (true, _) => self.sum_rule_of(table),
+            (false, true) => self.rule_of(table),
+            (false, false) => OnOverflow::Wrap,
+        };
+        (0..self.tables.len()).map(rule_of).collect()
+    }
+
+    fn plan_computes(&self) -> bool {
         let template = &self.template;
         let has_increment = template.writes.iter().any(|write| {
             let table = template.partitions[write.partition].table;
@@ -86,23 +113,28 @@ impl Binder<'_> {
         });
         let derived = template.derived.iter().flat_map(|key| key.plan.expressions());
         let computes = |expr: &Expr| matches!(expr, Expr::Call(function, _) if function.operation().is_some());
-        has_increment
-            || !template.summed.is_empty()
-            || template.logic.plan.values.iter().chain(derived).any(|expr| expr.has(&computes))
+        has_increment || template.logic.plan.values.iter().chain(derived).any(|expr| expr.has(&computes))
     }
 
-    /// Refuses a transaction that writes, and whose `SELECT … FROM` a strict table may overflow. The client's node
-    /// computes those selectors after the commit, when their failure could no longer undo the writes.
-    pub(super) fn refuse_late_overflow(&self) -> Result<(), Error> {
+    /// Refuses a transaction that writes, and whose `SELECT … FROM` a strict table has a selector that may fail. The
+    /// client's node computes those selectors after the commit, when their failure could no longer undo the writes.
+    pub(super) fn refuse_late_failure(&self) -> Result<(), Error> {
         let Some(shape) = self.template.shape.as_ref().filter(|_| !self.template.writes.is_empty()) else {
             return Ok(());
         };
-        let may_overflow = |expr: &Expr| matches!(expr, Expr::Call(function, _) if function.may_overflow());
-        if shape.form.on_overflow == OnOverflow::Fail && shape.form.outputs.iter().any(|expr| expr.has(&may_overflow)) {
-            let message = "a transaction that writes cannot use arithmetic that may overflow in a SELECT … FROM a strict \
-                           table; read the row with LET, and select expressions on its references";
-            return Err(Error::invalid(At::NOWHERE, message));
+        if shape.form.on_overflow != OnOverflow::Fail {
+            return Ok(());
         }
-        Ok(())
+        let may_fail = |expr: &Expr| matches!(expr, Expr::Call(function, _) if function.may_fail());
+        match shape.form.outputs.iter().zip(&*shape.form.places).find(|(expr, _)| expr.has(&may_fail)) {
+            Some((_, place)) => {
+                let message = format!(
+                    "a transaction that writes cannot select {place}, which might fail after the commit; \
+                     read the row with LET, and select expressions on its references"
+                );
+                Err(Error::invalid(At::NOWHERE, message))
+            }
+            None => Ok(()),
+        }
     }
 }

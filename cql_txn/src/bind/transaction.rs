@@ -2,7 +2,6 @@
 
 use super::expression::{Scope, Typed, is_untyped, unbracketed};
 use super::{Binder, ColumnSpec};
-use crate::caveat::Caveat;
 use crate::expr::{Builtin, Expr};
 use crate::plan;
 use crate::template::{ConditionUse, ReferenceUse, Source, TestUse, compared_with_null};
@@ -14,7 +13,6 @@ use cql_syntax::ast::{
 use cql_value::arithmetic::common_type;
 use cql_value::error::{At, Error};
 use cql_value::{Type, is_number};
-use protocol::ClusterVersion;
 
 /// A test that a plan can hold without expressions: of a reference for null, or against a value.
 enum PlainTest<'t> {
@@ -26,7 +24,6 @@ impl<'a> Binder<'a> {
     /// Binds a transaction. Returns the result columns if it has a SELECT.
     pub(super) fn transaction(&mut self, of: &'a Transaction) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.in_transaction = true;
-        self.counts_static_row = of.counts_static_row;
         let mutations = BodyStatement::mutations(&of.body);
         mutations.iter().try_for_each(|mutation| self.check_overwrites(mutation))?;
         if mutations.is_empty() && of.returning.is_none() {
@@ -115,6 +112,11 @@ impl<'a> Binder<'a> {
                 if source == Source::Null {
                     return Err(compared_with_null(term.at));
                 }
+                if comparison == Comparison::Ne {
+                    // See `compared`.
+                    let has_value = ConditionUse { column: column.clone(), test: TestUse::NotNull, at: term.at };
+                    self.template.conditions.push(has_value);
+                }
                 ConditionUse { column, test: TestUse::Compare(comparison, source), at: term.at }
             }
         };
@@ -126,11 +128,10 @@ impl<'a> Binder<'a> {
         match reference.part {
             None => {
                 let (mut tested, table) = self.reference(reference)?;
-                if tested.column.is_none() && self.counts_static_row {
-                    // The first column is of the partition key, which a static row has too.
+                if tested.column.is_none() && self.may_find_static_row(table, tested.read) {
+                    // A LET that finds only static values is not null, as in Cassandra. It has the first column, which
+                    // is of the partition key.
                     tested.column = Some(0);
-                } else if tested.column.is_none() && self.may_find_static_row(table, tested.read) {
-                    self.template.caveats.add(Caveat::StaticRowIsNull);
                 }
                 Ok(tested)
             }
@@ -172,7 +173,7 @@ impl<'a> Binder<'a> {
                 let (at, right) = (right.at, self.other_side(&spec, right)?);
                 let ty = comparable(&left.ty, &right.ty, at)?;
                 let sides = [left, right].map(|side| if is_number(&ty) { side.converted(&ty) } else { side });
-                Ok(compared(comparison, ty, sides.map(|side| side.expr), self.version))
+                Ok(compared(comparison, ty, sides.map(|side| side.expr)))
             }
             ConditionTest::In(terms) => {
                 let (left, spec) = self.tested(left)?;
@@ -240,19 +241,18 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// The test of two values of type `ty`. Two nulls are not unequal, as in `UPDATE ... IF`.
-fn compared(comparison: Comparison, ty: Type, sides: [Expr; 2], version: ClusterVersion) -> Expr {
-    if comparison != Comparison::Ne || sides.iter().any(|side| matches!(side, Expr::Constant(Some(_)))) {
+/// The test of two values of type `ty`, which is false if either is null.
+fn compared(comparison: Comparison, ty: Type, sides: [Expr; 2]) -> Expr {
+    if comparison != Comparison::Ne {
         return Expr::Call(Builtin::Compare(comparison, ty), sides.into());
     }
-    if version >= ClusterVersion::V6 {
-        return Expr::Call(Builtin::Differs(ty), sides.into());
+    // A plan's `!=` is true for null, and must stay so for the plans that releases have stored. It comes first, so that
+    // both sides are evaluated, as in the other comparisons.
+    let mut tests = vec![Expr::Call(Builtin::Compare(comparison, ty), sides.to_vec())];
+    for side in sides.into_iter().filter(|side| !matches!(side, Expr::Constant(Some(_)))) {
+        tests.push(Expr::Call(Builtin::Not, vec![Expr::Call(Builtin::IsNull, vec![side])]));
     }
-    let function = Builtin::Compare(comparison, ty);
-    // The function is true for two nulls, and must stay so for the plans that releases have stored.
-    let nulls = sides.iter().map(|side| Expr::Call(Builtin::IsNull, vec![side.clone()])).collect();
-    let has_value = Expr::Call(Builtin::Not, vec![Expr::Call(Builtin::All, nulls)]);
-    Expr::Call(Builtin::All, vec![has_value, Expr::Call(function, sides.into())])
+    Expr::Call(Builtin::All, tests)
 }
 
 /// The type in which two values are compared.

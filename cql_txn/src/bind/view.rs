@@ -37,7 +37,7 @@ pub(super) fn check_new(ddl: &Ddl, schema: &Schema) -> Result<(), Error> {
     {
         let keyspace = &schema.keyspaces[keyspace];
         // The positions are those in the stored text.
-        view_filters(schema, keyspace, &keyspace.tables[view.base], view)
+        bind_filters(Binder::new(schema, None, &[]), keyspace, &keyspace.tables[view.base], view)
             .map_err(|error| Error { at: At::NOWHERE, ..error })?;
     }
     Ok(())
@@ -50,6 +50,17 @@ pub(crate) fn view_filters(
     base: &Table,
     view: View<'_>,
 ) -> Result<(Vec<KeyFilter>, Vec<ColumnFilter>), Error> {
+    // The rows of a view must not depend on whether its base is strict at the time.
+    bind_filters(Binder { ignores_overflow: true, ..Binder::new(schema, None, &[]) }, keyspace, base, view)
+}
+
+fn bind_filters<'a>(
+    mut binder: Binder<'a>,
+    keyspace: &'a Keyspace,
+    base: &'a Table,
+    view: View<'_>,
+) -> Result<(Vec<KeyFilter>, Vec<ColumnFilter>), Error> {
+    let schema = binder.schema;
     let filter_of = |column: &Column, test, is_negated, values| ColumnFilter {
         id: column.id,
         ty: column.ty.clone(),
@@ -74,8 +85,6 @@ pub(crate) fn view_filters(
     if relations.is_empty() {
         return Ok((Vec::new(), others));
     }
-    // The rows of a view must not depend on whether its base is strict at the time.
-    let mut binder = Binder { ignores_overflow: true, ..Binder::new(schema, None, &[]) };
     let table = binder.use_table(keyspace, base, At::NOWHERE);
     binder.check_relations(&relations);
     let mut filters = Vec::new();

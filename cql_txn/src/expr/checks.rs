@@ -32,8 +32,28 @@ impl Builtin {
         })
     }
 
+    /// Whether some arguments give an error on a strict table.
+    pub(crate) fn may_fail(&self) -> bool {
+        let is_float = |ty: &Type| matches!(ty, Type::Float | Type::Double);
+        match self {
+            _ if self.may_overflow() => true,
+            // An exact number may be divided by zero, or get too many digits.
+            Self::Arithmetic(_, left, right) => !is_float(&common_type(left, right)),
+            Self::Math(Math::Abs, _) => false,
+            Self::Math(_, ty) | Self::Sum(ty) => !is_float(ty),
+            Self::Average(ty) => matches!(ty, Type::Decimal | Type::VarInt),
+            Self::Convert(from, to) => integer_width(from).is_none() && !is_float(to),
+            Self::Reinterpret(ty) => *ty != Type::Blob,
+            Self::Time(TimeFunction::ToDate(from)) => !matches!(from, Type::TimeUuid | Type::Date),
+            Self::Time(function) => matches!(function, TimeFunction::Shift(..) | TimeFunction::Floor(_)),
+            Self::Build(ty) => !matches!(ty.unfrozen(), Type::Tuple(_) | Type::User(_)),
+            Self::Format(..) | Self::Similarity(_) => true,
+            _ => false,
+        }
+    }
+
     /// Whether some arguments give an [`Self::overflow`].
-    pub(crate) fn may_overflow(&self) -> bool {
+    fn may_overflow(&self) -> bool {
         match self {
             Self::Arithmetic(Operator::Remainder, ..) => false,
             Self::Arithmetic(_, left, right) => integer_width(&common_type(left, right)).is_some(),

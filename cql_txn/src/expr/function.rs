@@ -48,7 +48,8 @@ pub(crate) enum Builtin {
     Greatest(Type),
     Sum(Type),
     Average(Type),
-    /// The conditions of a transaction are never null. A comparison with null is false, except that `!=` is true.
+    /// The conditions of a transaction are never null. A comparison with null is false, except that `!=` is true, so
+    /// the binder adds tests for null to that.
     Compare(Comparison, Type),
     /// The first argument equals one of the others.
     In(Type),
@@ -62,7 +63,7 @@ pub(crate) enum Builtin {
     Similarity(Similarity),
     /// The compensated sum, or with the flag the average, of a collection of floats. Requires cluster version 5.
     FloatTotal(Type, bool),
-    /// `!=` that is false for two nulls, and can warn of that. Requires cluster version 6.
+    /// `!=` that is false for two nulls, and can warn of that. Only the plans of release 0.6.0 have it.
     Differs(Type),
 }
 

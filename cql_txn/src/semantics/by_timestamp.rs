@@ -245,6 +245,9 @@ impl<'p> Builder<'p> {
             } else {
                 let sign = assigned.op.sign();
                 let place = format!("{}.{}", table.name, column.name);
+                if table.on_overflow == overflow::OnOverflow::Fail {
+                    return Err(overflow::missing_value(&place, sign));
+                }
                 self.warnings.push(format!("{sign} on {place} wrote nothing: the row or its value does not exist"));
             }
         }

@@ -16,6 +16,7 @@ use cql_value::error::{At, Error};
 use protocol::{Bytes, Execution, Key, Timestamp};
 use std::borrow::Cow;
 
+// These two warnings are part of the results of stored plans. In a new plan, `!=` on a null decides nothing.
 const NULL_INEQUALITY: &str = "a branch was chosen because != is true for null, where Cassandra has false; add IS NULL or \
                                IS NOT NULL to the condition, or set [cluster] null_inequality = \"cassandra\"";
 

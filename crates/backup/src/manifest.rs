@@ -210,7 +210,7 @@ impl Manifest {
         let schema = cql_txn::Schema::decode(&self.schema);
         let tables = || schema.iter().flat_map(cql_txn::Schema::tables).map(|(_, table)| table);
         let has_views_or_images = tables().any(cql_txn::Table::is_followed);
-        let format = if tables().any(cql_txn::Table::is_strict) {
+        let format = if tables().any(cql_txn::Table::says_strict) {
             LATEST_FORMAT
         } else if tables().any(cql_txn::Table::is_view_of_v5) {
             V5_FORMAT

@@ -60,7 +60,7 @@ impl Commands {
 
 /// The cluster version below which nodes would open `schema`, but ignore a strict table or maintain a view wrongly.
 fn version_to_enforce(schema: &Schema) -> Option<ClusterVersion> {
-    if schema.tables().any(|(_, table)| table.is_strict()) {
+    if schema.tables().any(|(_, table)| table.says_strict()) {
         return Some(ClusterVersion::V6);
     }
     schema.tables().any(|(_, table)| table.is_view_of_v5()).then_some(ClusterVersion::V5)

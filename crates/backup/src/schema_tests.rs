@@ -240,7 +240,7 @@ fn a_strict_table_is_restored_only_at_version_6_and_from_formats_of_its_own() {
     assert!(serve::check_table_features(&backup, ClusterVersion::V5).unwrap_err().contains("cluster version 6"));
     assert_eq!(serve::check_table_features(&backup, ClusterVersion::V6), Ok(()));
     let graft = table_as(1, &backup, "u");
-    assert!(publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE))).table("k", "u").unwrap().is_strict());
+    assert!(publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE))).table("k", "u").unwrap().says_strict());
 
     let released: Manifest = Manifest::open(include_bytes!("../tests/golden/manifest.json")).unwrap();
     let encoded = Manifest { schema: backup.encode().into(), ..released }.encode();

@@ -82,7 +82,7 @@ pub fn check_load(
 /// ignore that a table is strict.
 pub fn check_table_features(schema: &Schema, version: protocol::ClusterVersion) -> Result<(), String> {
     let of_v5 = schema.views().find(|(_, table, _)| table.is_view_of_v5());
-    let strict = schema.tables().find(|(_, table)| table.is_strict());
+    let strict = schema.tables().find(|(_, table)| table.says_strict());
     let (follower, needed) = match (strict, of_v5) {
         (Some((keyspace, table)), _) => {
             (Some(format!("strict table {}.{}", keyspace.name, table.name)), protocol::ClusterVersion::V6)

@@ -10,6 +10,7 @@ use super::{Storage, Table};
 use cql_syntax::ast::OptionValue;
 use cql_value::error::{At, Error};
 use cql_value::quote_text;
+use protocol::ClusterVersion;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -26,8 +27,11 @@ pub(crate) const KEEP_DELETIONS: &str = "keep_deletions";
 /// `accordd import` refuses to write to a table that has it. It needs cluster version 4.
 pub(crate) const IMPORT_FINISHED: &str = "import_finished";
 
-/// Makes an overflow or arithmetic on null an error. The value `true` needs cluster version 6.
+/// Whether an overflow or arithmetic on null is an error. The value `true` needs cluster version 6.
 pub(crate) const STRICT: &str = "strict";
+
+/// How a table that is not transactional stores `strict = true`, which the rules of stored DDL refuse for it.
+pub(crate) const STRICT_BY_DEFAULT: &str = "default";
 
 /// How old a SELECT at LOCAL_ONE or LOCAL_QUORUM may be, or `off`. It needs cluster version 6.
 pub(crate) const LOCAL_READS: &str = "local_reads";
@@ -98,7 +102,7 @@ const OPTIONS: &[(&str, Option<&str>, Parse)] = &[
     (KEEP_DELETIONS, None, boolean),
     (IMPORT_FINISHED, None, boolean),
     (crate::feed::ROW_IMAGES, None, boolean),
-    (STRICT, None, boolean),
+    (STRICT, None, |text| boolean(if text == STRICT_BY_DEFAULT { "true" } else { text })),
     (LOCAL_READS, None, staleness),
 ];
 
@@ -127,7 +131,13 @@ impl Table {
     }
 
     /// Whether a statement fails where a number overflows, or where it would write the result of arithmetic on null.
-    pub fn is_strict(&self) -> bool {
+    /// From cluster version 7 on, that holds for every table without `strict = false`.
+    pub fn is_strict_at(&self, version: ClusterVersion) -> bool {
+        self.options.get(STRICT).and_then(|text| parse_boolean(text)).unwrap_or(version >= ClusterVersion::V7)
+    }
+
+    /// Whether the table stores `strict = true`, which a node before cluster version 6 would ignore.
+    pub fn says_strict(&self) -> bool {
         asks_for_strictness(&self.options)
     }
 }

@@ -32,6 +32,26 @@ impl Ddl {
         }
     }
 
+    /// The warning for an `ALTER column CHECK` that removes a constraint, because it replaces those of the column.
+    pub fn replaced_check(&self, schema: &Schema) -> Option<String> {
+        let Self::AlterTable { keyspace, name, change: TableChange::Check { column, text, .. }, .. } = self else {
+            return None;
+        };
+        let table = schema.table(keyspace, name)?;
+        let known = table.column(column)?;
+        let old = table.check_text(known)?;
+        let mut changed = table.clone();
+        changed.set_checks(known.id, text);
+        // DROP CHECK has no new text, and says itself what it does.
+        let new = changed.check_text(known)?;
+        (new != old).then(|| {
+            format!(
+                "CHECK {new} has replaced CHECK {old} of column {keyspace}.{name}.{column}; \
+                 a column has one CHECK, so join with AND all that must hold"
+            )
+        })
+    }
+
     /// The warning for a `cdc = true` that starts no feed, or for `local_reads` on a table that cannot have them.
     pub fn feed_warning(&self, schema: &Schema, cluster: ClusterVersion) -> Option<String> {
         let (options, is_transactional, keeps_feed) = match self {

@@ -67,10 +67,6 @@ pub struct PortConfig {
     pub outcome_retention: Duration,
     /// The mode of a table whose CREATE TABLE names none.
     pub default_transactional_mode: TransactionalMode,
-    /// Whether a transactional table is strict if its CREATE TABLE does not say.
-    pub default_strict: bool,
-    /// Whether the conditions of a transaction treat null as in Cassandra, where `!=` is false for it.
-    pub inequality_excludes_null: bool,
     /// Whether a keyspace may ask for more nodes or other data centres than the cluster has.
     pub allows_missing_replicas: bool,
     /// Whether only verifying clients are served, because logins are on and the node has no roles.
@@ -115,8 +111,6 @@ impl Default for PortConfig {
             schema_agreement_timeout: Duration::from_secs(10),
             outcome_retention: Duration::from_secs(600),
             default_transactional_mode: TransactionalMode::Full,
-            default_strict: false,
-            inequality_excludes_null: false,
             allows_missing_replicas: false,
             snapshots: crate::SnapshotLimits::default(),
             takes_only_keys: false,

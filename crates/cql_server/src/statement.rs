@@ -75,20 +75,12 @@ impl Target<'_> {
 #[derive(Clone, Copy)]
 pub(crate) struct Dialect {
     default_mode: TransactionalMode,
-    default_strict: bool,
-    inequality_excludes_null: bool,
     is_gateway: bool,
 }
 
 impl Dialect {
     pub(crate) fn of(config: &PortConfig) -> Self {
-        let inequality_excludes_null = config.inequality_excludes_null;
-        Self {
-            is_gateway: config.is_gateway,
-            default_mode: config.default_transactional_mode,
-            default_strict: config.default_strict,
-            inequality_excludes_null,
-        }
+        Self { is_gateway: config.is_gateway, default_mode: config.default_transactional_mode }
     }
 }
 
@@ -171,9 +163,6 @@ impl Statement {
             StatementKind::CreateTable(create) if dialect.default_mode == TransactionalMode::Off => {
                 create.default_to_off()
             }
-            StatementKind::Transaction(transaction) if dialect.inequality_excludes_null => {
-                transaction.use_cassandras_nulls();
-            }
             StatementKind::Control(control) => return Ok(Self::bare(text, None, target, Plan::Control(*control))),
             StatementKind::Use(name) => return Ok(Self::bare(text, None, target, Plan::Use(name.text.clone()))),
             StatementKind::AlterKeyspace(alter) if REPLICATED_SYSTEM_KEYSPACES.contains(&&*alter.name.text) => {
@@ -182,18 +171,11 @@ impl Statement {
             _ => {}
         }
         let prepare = |keyspace| cql_txn::prepare_at(&parsed, target.schema, keyspace, target.version);
-        let (mut prepared, keyspace) = match (prepare(None), keyspace) {
+        let (prepared, keyspace) = match (prepare(None), keyspace) {
             (Ok(prepared), _) => (prepared, None),
             (Err(_), Some(keyspace)) => (prepare(Some(keyspace))?, Some(keyspace)),
             (Err(error), None) => return Err(error.into()),
         };
-        // The table stores the default, so that nodes with other settings treat it alike. LIKE copies that of its source.
-        if dialect.default_strict
-            && let (StatementKind::CreateTable(_), Action::Ddl(ddl)) = (&parsed.kind, prepared.action())
-            && let Some(strict) = ddl.strict_by_default()
-        {
-            prepared = prepared.with_ddl(strict);
-        }
         let local_read = match &parsed.kind {
             StatementKind::Select(select) => LocalRead::of(&select.clauses, &prepared, target),
             _ => None,

@@ -2,9 +2,9 @@
 //!
 //! Transactions run this code, so its answers cannot change within a plan version.
 
-use super::Type;
 use super::arithmetic::{Operator, convert};
 use super::number::{double, float, integer};
+use super::{ScalarText, Type};
 use num_bigint::BigInt;
 
 /// The width in bytes of an integer type whose values wrap; `None` for any other type.
@@ -72,6 +72,20 @@ pub fn in_rounding(ty: &Type, value: &[u8]) -> bool {
 /// Whether the result of [`crate::arithmetic::through_double`] overflows an integer type.
 pub fn in_function(ty: &Type, value: &[u8], function: fn(f64) -> f64) -> bool {
     integer_width(ty).is_some() && float_exceeds(ty, function(integer(value) as f64))
+}
+
+/// Fails if the literal is a finite number that [`crate::from_text`] would turn into an infinity of type `ty`.
+pub fn check_literal(ty: &Type, literal: ScalarText<'_>) -> Result<(), String> {
+    let (ScalarText::Integer(digits) | ScalarText::Float(digits)) = literal else { return Ok(()) };
+    let is_infinite = match ty.unfrozen() {
+        Type::Float => digits.parse().is_ok_and(f32::is_infinite),
+        Type::Double => digits.parse().is_ok_and(f64::is_infinite),
+        _ => false,
+    };
+    if is_infinite && digits.bytes().any(|byte| byte.is_ascii_digit()) {
+        return Err(format!("{digits} does not fit type {}; use a wider type, or write Infinity", ty.cql_name()));
+    }
+    Ok(())
 }
 
 fn floating(ty: &Type, value: &[u8]) -> Option<f64> {

@@ -43,8 +43,6 @@ pub(crate) struct Catalog {
     /// Likewise for views and unique indexes.
     pub(crate) takes_views: bool,
     pub(crate) builds: Builds,
-    /// Whether every connected node is an accordd with `null_inequality = "cassandra"`.
-    pub(crate) has_cassandra_inequality: bool,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -173,11 +173,10 @@ pub(crate) async fn source_catalog(source: &Side) -> Result<Catalog, Error> {
 }
 
 pub(crate) async fn target_catalog(target: &Side) -> Result<Catalog, Error> {
-    let mut catalog = catalog(target).await.map_err(|error| error.during("reading the target's schema"))?;
+    let catalog = catalog(target).await.map_err(|error| error.during("reading the target's schema"))?;
     if !catalog.is_accordd {
         return Err(Error::Usage("--contact must name a node of accordd; --from names Cassandra".to_owned()));
     }
-    catalog.has_cassandra_inequality = has_cassandra_inequality(target).await;
     Ok(catalog)
 }
 
@@ -191,19 +190,6 @@ pub(crate) async fn has_membership(target: &Side, membership: Option<&(String, S
         }
     }
     false
-}
-
-/// Each node has its own setting. One that does not show it counts as not having it.
-async fn has_cassandra_inequality(target: &Side) -> bool {
-    let select = "SELECT value FROM system_views.settings WHERE name = 'cluster.null_inequality'";
-    let connections = target.connections();
-    for connection in &connections {
-        let rows = ask(connection, select).await.unwrap_or_default();
-        if rows.first().is_none_or(|row| row.text("value") != "cassandra") {
-            return false;
-        }
-    }
-    !connections.is_empty()
 }
 
 /// The present CREATE TABLE of one table.

@@ -114,8 +114,6 @@ impl Config {
             is_gateway: false,
             allows_missing_replicas: self.allows_missing_replicas(),
             statistics: self.statistics.config(),
-            inequality_excludes_null: self.cluster.null_inequality == crate::sections::NullInequality::Cassandra,
-            default_strict: self.cluster.default_strict,
             default_transactional_mode: match self.cluster.default_transactional_mode {
                 super::TableMode::Off => cql_txn::TransactionalMode::Off,
                 super::TableMode::Full => cql_txn::TransactionalMode::Full,

@@ -59,8 +59,11 @@ pub struct ClusterSection {
     pub data_centre: String,
     pub rack: String,
     pub default_transactional_mode: TableMode,
-    pub default_strict: bool,
-    pub null_inequality: NullInequality,
+    /// This key and the next are retired.
+    #[serde(skip_serializing)]
+    pub default_strict: Retired,
+    #[serde(skip_serializing)]
+    pub null_inequality: Retired,
     /// Unset means false, except in `accordd dev`.
     pub allow_missing_replicas: Option<bool>,
     pub num_tokens: u16,
@@ -83,12 +86,18 @@ pub enum TableMode {
     Full,
 }
 
-/// Whose rule decides `!=` on null, and IS NULL on a static row, in a transaction.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NullInequality {
-    Accordd,
-    Cassandra,
+/// The keys of `[cluster]` whose safe value has become the only one. Release 0.6.0 printed them with their other value in
+/// `accordd config`, so a file may have either.
+pub(crate) const RETIRED_KEYS: [&str; 2] = ["default_strict", "null_inequality"];
+
+/// The ignored value of a retired key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Retired;
+
+impl<'de> Deserialize<'de> for Retired {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        serde::de::IgnoredAny::deserialize(from).map(|_| Self)
+    }
 }
 
 impl Default for ClusterSection {
@@ -99,8 +108,8 @@ impl Default for ClusterSection {
             data_centre: "datacenter1".into(),
             rack: "rack1".into(),
             default_transactional_mode: TableMode::Full,
-            default_strict: false,
-            null_inequality: NullInequality::Accordd,
+            default_strict: Retired,
+            null_inequality: Retired,
             allow_missing_replicas: None,
             num_tokens: 1,
             copysets: None,

@@ -2,6 +2,7 @@
 
 use super::problem::Problem;
 use super::reference;
+use super::sections::RETIRED_KEYS;
 use crate::Error;
 use std::ops::Range;
 use std::path::Path;
@@ -49,7 +50,8 @@ impl Source {
                 return Err(self.at(section.span().start, &unknown_section(section.get_ref())));
             };
             for (key, value) in keys {
-                if !known.contains(&key.get_ref().as_ref()) {
+                let is_retired = section.get_ref() == "cluster" && RETIRED_KEYS.contains(&key.get_ref().as_ref());
+                if !known.contains(&key.get_ref().as_ref()) && !is_retired {
                     let text = unknown_key(section.get_ref(), key.get_ref(), &known);
                     return Err(self.at(key.span().start, &text));
                 }

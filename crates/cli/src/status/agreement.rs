@@ -6,10 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const HOLD: &str = "[cluster] hold_version";
 
 /// If these differ, an outcome depends on which node acts. Each has the value of a node that lacks the key.
-const MUST_AGREE: [(&str, &str); 9] = [
-    ("[cluster] null_inequality", "accordd"),
+const MUST_AGREE: [(&str, &str); 7] = [
     ("[cluster] default_transactional_mode", "full"),
-    ("[cluster] default_strict", "false"),
     ("[cluster] allow_missing_replicas", "false"),
     ("[cluster] copysets", "unset"),
     (HOLD, "unset"),

@@ -1,8 +1,8 @@
 //! Version 6 DDL: strict tables and local reads. Nodes before cluster version 6 would ignore these options.
 
 use super::{Ddl, TableChange, invalid};
-use crate::options::{LOCAL_READS, STRICT, asks_for_strictness};
-use crate::{Storage, Table};
+use crate::options::{LOCAL_READS, STRICT, STRICT_BY_DEFAULT, asks_for_strictness};
+use crate::{Schema, Storage, Table};
 use cql_value::error::Error;
 use protocol::ClusterVersion;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ impl Ddl {
     }
 
     /// Whether the statement has `strict = true`.
-    pub(super) fn sets_strict(&self) -> bool {
+    fn sets_strict(&self) -> bool {
         self.table_options().is_some_and(asks_for_strictness)
     }
 
@@ -45,15 +45,28 @@ impl Ddl {
         }
     }
 
-    /// The statement with `strict = true`, if it creates a transactional table and does not set that option.
-    pub fn strict_by_default(&self) -> Option<Self> {
+    /// The statement that runs in place of this one, if it gives `strict = true` to a table that is not transactional.
+    /// From cluster version 7 on, that only restates the default.
+    pub fn restating_strict(&self, schema: &Schema, cluster: ClusterVersion) -> Option<Self> {
+        let table = match self {
+            Self::CreateTable { table, .. } => table,
+            Self::AlterTable { keyspace, name, .. } => schema.table(keyspace, name)?,
+            _ => return None,
+        };
+        let restates = cluster >= ClusterVersion::V7 && self.sets_strict() && table.storage() != Storage::Accord;
+        restates.then(|| self.with_strict_as_default())
+    }
+
+    /// The statement with [`STRICT_BY_DEFAULT`] in place of any `strict = true`.
+    pub(super) fn with_strict_as_default(&self) -> Self {
         let mut ddl = self.clone();
-        let Self::CreateTable { table, .. } = &mut ddl else { return None };
-        if table.storage() != Storage::Accord || table.options.contains_key(STRICT) {
-            return None;
+        if let Self::CreateTable { table: Table { options, .. }, .. }
+        | Self::AlterTable { change: TableChange::With { options, .. }, .. } = &mut ddl
+            && asks_for_strictness(options)
+        {
+            options.insert(STRICT.to_owned(), STRICT_BY_DEFAULT.to_owned());
         }
-        table.options.insert(STRICT.to_owned(), "true".to_owned());
-        Some(ddl)
+        ddl
     }
 }
 

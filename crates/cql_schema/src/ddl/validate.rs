@@ -95,13 +95,8 @@ impl Ddl {
                 "a hardened table cannot have constraints, because only clients could enforce them".to_owned(),
             ));
         }
-        if self.sets_strict() {
-            return Err(invalid(
-                "a hardened table cannot be strict, because only clients could enforce that".to_owned(),
-            ));
-        }
         self.validate_v2(schema)?;
-        let (mut next, _) = super::apply_ddl(schema, &self.with_v2_order())?;
+        let (mut next, _) = super::apply_ddl(schema, &self.with_strict_as_default().with_v2_order())?;
         if let Self::AlterKeyspace { name, .. } = self
             && let Some((old, new)) = schema.keyspaces.get(name).zip(next.keyspaces.get_mut(name))
         {

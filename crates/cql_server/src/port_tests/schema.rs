@@ -90,19 +90,20 @@ fn the_refusal_of_a_transaction_on_an_off_table_names_an_alter_that_works() {
 }
 
 #[test]
-fn a_new_transactional_table_stores_the_default_for_strict() {
-    with_port(PortConfig { default_strict: true, ..PortConfig::default() }, async |port| {
+fn describe_shows_strict_as_it_was_given_for_each_kind_of_table() {
+    with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 5).await;
-        for (name, rest, is_strict) in [
-            ("a", "(p int PRIMARY KEY)", true),
-            ("b", "(p int PRIMARY KEY, n counter) WITH transactional_mode = 'off'", true),
-            ("c", "(p int PRIMARY KEY) WITH strict = false", false),
-            ("d", "(p int PRIMARY KEY) WITH transactional_mode = 'off'", false),
-            ("e", "LIKE k.d WITH transactional_mode = 'full'", false),
+        for (name, rest, shown) in [
+            ("a", "(p int PRIMARY KEY)", None),
+            ("b", "(p int PRIMARY KEY) WITH strict = false", Some("strict = false")),
+            ("c", "(p int PRIMARY KEY) WITH strict = true", Some("strict = true")),
+            ("d", "LIKE k.b WITH transactional_mode = 'off'", Some("strict = false")),
+            ("e", "LIKE k.c WITH transactional_mode = 'off'", Some("strict = true")),
         ] {
             assert_eq!(client.query(&format!("CREATE TABLE k.{name} {rest}")).await.kind(), 5, "{rest}");
             let described = client.query(&format!("DESCRIBE TABLE k.{name}")).await.body;
-            assert_eq!(String::from_utf8_lossy(&described).contains("strict = true"), is_strict, "{rest}");
+            let described = String::from_utf8_lossy(&described);
+            assert_eq!(["strict = true", "strict = false"].into_iter().find(|text| described.contains(text)), shown);
         }
     });
 }

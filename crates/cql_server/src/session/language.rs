@@ -257,6 +257,9 @@ impl Session {
         for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
             reply.warn(warning);
         }
+        if let Some(warning) = statement.ddl().and_then(|ddl| ddl.replaced_check(schema)) {
+            reply.warn(warning);
+        }
         if let Some(warning) = statement.ddl().and_then(|ddl| ddl.feed_warning(schema, version)) {
             reply.warn(warning);
         }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use client::Value;
+use cql_value::overflow::check_literal;
 use cql_value::{ScalarText, Type, from_text};
 use jiff::fmt::strtime;
 use jiff::tz::{Offset, TimeZone};
@@ -102,12 +103,7 @@ fn number(ty: &Type, text: &str) -> Parsed {
             _ => "; if it has separators, set DECIMALSEP and THOUSANDSSEP",
         });
     };
-    let is_infinite = match ty {
-        Type::Float => digits.parse().is_ok_and(f32::is_infinite),
-        Type::Double => digits.parse().is_ok_and(f64::is_infinite),
-        _ => false,
-    };
-    if is_infinite && has_digit(text) { Err(": it is out of range") } else { Ok(bytes) }
+    check_literal(ty, ScalarText::Integer(digits)).map(|()| bytes).map_err(|_| ": it is out of range")
 }
 
 /// Rewrites a number with DECIMALSEP and THOUSANDSSEP as in CQL.

@@ -12,8 +12,6 @@ pub struct Transaction {
     pub returning: Option<Returning>,
     /// The writes and the IF blocks around them.
     pub body: Vec<BodyStatement>,
-    /// Whether `row IS NOT NULL` holds for a LET that finds only the static values of a partition.
-    pub counts_static_row: bool,
     /// The position of the first token.
     pub at: At,
 }
@@ -109,48 +107,5 @@ impl BodyStatement {
             }
         }
         all
-    }
-}
-
-impl Transaction {
-    /// Makes the conditions treat null as in Cassandra: `!=` is false for null, and a static row is not null.
-    pub fn use_cassandras_nulls(&mut self) {
-        self.counts_static_row = true;
-        exclude_null(&mut self.body);
-    }
-}
-
-/// Adds IS NOT NULL for the sides of each `!=`.
-fn exclude_null(steps: &mut [BodyStatement]) {
-    for step in steps {
-        let BodyStatement::If(branches) = step else { continue };
-        for branch in branches {
-            branch.condition = branch.condition.take().map(Condition::without_null);
-            exclude_null(&mut branch.body);
-        }
-    }
-}
-
-impl Condition {
-    fn without_null(self) -> Self {
-        match self {
-            Self::All(parts) => {
-                // A flat list of tests runs without expressions.
-                let flat = |part| match Self::without_null(part) {
-                    Self::All(parts) => parts,
-                    other => vec![other],
-                };
-                Self::All(parts.into_iter().flat_map(flat).collect())
-            }
-            Self::Any(parts) => Self::Any(parts.into_iter().map(Self::without_null).collect()),
-            Self::Not(inner) => Self::Not(Box::new(inner.without_null())),
-            Self::Test(ref left, ConditionTest::Compare(Comparison::Ne, ref right)) => {
-                let sides = [left, right].into_iter().filter(|side| side.reads_rows());
-                let mut parts = Vec::from_iter(sides.map(|side| Self::Test(side.clone(), ConditionTest::NotNull)));
-                parts.push(self);
-                Self::All(parts)
-            }
-            Self::Test(..) => self,
-        }
     }
 }

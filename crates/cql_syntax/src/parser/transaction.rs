@@ -110,7 +110,7 @@ impl Parser<'_> {
         if !self.accept_word("transaction")? {
             return Err(self.unexpected("TRANSACTION, as in COMMIT TRANSACTION,"));
         }
-        Ok(Transaction { lets, returning, body, counts_static_row: false, at })
+        Ok(Transaction { lets, returning, body, at })
     }
 
     fn steps(&mut self) -> Result<Vec<BodyStatement>, Error> {

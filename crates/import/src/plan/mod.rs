@@ -84,13 +84,6 @@ pub(crate) fn plan(source: &Catalog, target: &Catalog, wishes: &Wishes) -> Resul
         "rows",
         "CQL does not show whether INSERT made a row; each is taken as inserted and so outlives its values, unless --rows-by-update names its table",
     );
-    if !target.has_cassandra_inequality {
-        plan.note(
-            "transactions",
-            "`!=` on a null in the IF of BEGIN TRANSACTION is true in accordd and false in Cassandra; \
-             set [cluster] null_inequality = \"cassandra\" on every node of the target",
-        );
-    }
     Ok(plan)
 }
 

@@ -178,8 +178,7 @@ impl Planner<'_> {
             create.options.push(option);
             let Err(why) = applied(&self.schema, &StatementKind::CreateTable(create.clone())) else { continue };
             create.options.pop();
-            if is_new && [KEEP_DELETIONS, "strict", "default_time_to_live", "gc_grace_seconds"].contains(&name.as_str())
-            {
+            if is_new && [KEEP_DELETIONS, "default_time_to_live", "gc_grace_seconds"].contains(&name.as_str()) {
                 self.plan.loss(&format!("table {table}"), &format!("option {name} is left out: {why}"));
             } else if is_new {
                 self.dropped.entry(why).or_default().push(table.to_owned());

@@ -137,13 +137,13 @@ fn a_transactional_table_keeps_its_mode_and_is_asked_to_keep_deletions() {
 }
 
 #[test]
-fn a_strict_table_stays_strict_or_is_reported_as_a_loss() {
+fn a_strict_table_stays_strict_in_either_mode() {
     let described = "CREATE TABLE k.t (p int PRIMARY KEY, v int) WITH strict = true AND transactional_mode = 'full'";
     let source = catalog(vec![("t", Table { described: Some(described.to_owned()), ..table("int") })]);
     let text = planned(&source, &catalog(vec![])).steps.remove(1).text;
     assert!(text.contains("strict = 'true'"), "{text}");
     let as_quorum = plan(&source, &catalog(vec![]), &Wishes { mode: Some(Mode::Off), ..Wishes::default() }).unwrap();
-    assert!(as_quorum.losses.iter().any(|loss| loss.contains("option strict is left out")), "{:?}", as_quorum.losses);
+    assert!(as_quorum.steps[1].text.contains("strict = 'true'"), "{:?}", as_quorum.losses);
 }
 
 #[test]

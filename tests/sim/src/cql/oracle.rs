@@ -64,9 +64,7 @@ impl EphemeralRead {
     ) -> Verdict<()> {
         let sent = &case.sent[self.number as usize];
         let shown = run(replayer, sent, self.time, &mut Counters::default())?;
-        if (&shown.answer, shown.warnings(self.received.branches.is_some()))
-            == (&self.received.answer, self.received.warnings)
-        {
+        if (&shown.answer, shown.warnings()) == (&self.received.answer, self.received.warnings) {
             self.seen.insert(sent.keys.first().and_then(|key| written.get(key)).copied().unwrap_or(0));
         }
         Ok(())
@@ -123,9 +121,9 @@ fn replay(case: &Case<'_>, ghost: &Ghost, counters: &mut Counters) -> Verdict<()
             let Received { answer, warnings, branches } = answer_of(result)?;
             // A transaction whose writes select no row evaluates no condition.
             let has_evaluated = branches.is_some() || !outcome.writes.is_empty();
-            if (&answer, warnings) != (&expected.answer, expected.warnings(has_evaluated)) {
+            if (&answer, warnings) != (&expected.answer, expected.warnings()) {
                 let (received, right) = (Formatted(&answer), Formatted(&expected.answer));
-                let warned = format!("{warnings} warnings, not {}", expected.warnings(has_evaluated));
+                let warned = format!("{warnings} warnings, not {}", expected.warnings());
                 let verdict = format!("op {number} `{}` returned {received}, expected {right}; {warned}", sent.text);
                 return Err((REPLAY, format!("{verdict}{}", first_divergence(case, &committed))));
             }

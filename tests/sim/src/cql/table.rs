@@ -70,7 +70,7 @@ impl Table {
         for nth in 1..1 + rng.index(4) {
             add(format!("v{nth}"), value_type(rng), Role::Regular, false);
         }
-        Self { name, columns, has_counters: false, is_strict: false, view: None, unique: None }
+        Self { name, columns, has_counters: false, is_strict: true, view: None, unique: None }
     }
 
     /// Generates a table of counters.
@@ -82,18 +82,17 @@ impl Table {
         table
     }
 
-    /// Makes some of the `tables` strict in a third of the runs, and returns whether it has. It draws from a copy of `rng`,
-    /// which keeps the meaning of the other seeds.
+    /// Gives `strict = false` to some of the `tables` in a third of the runs, and to all in a sixth. Returns whether it is
+    /// the first kind of run. It draws from a copy of `rng`, which keeps the meaning of the other seeds.
     pub(crate) fn draw_strictness(rng: &Rng, tables: &mut [Self]) -> bool {
         let mut rng = Rng::from_seed(!rng.clone().next_u64());
-        if !rng.percent(33) {
-            return false;
-        }
+        let is_mixed = rng.percent(33);
         let sure = rng.index(tables.len());
+        let are_all_lenient = !is_mixed && rng.clone().percent(25);
         for (nth, table) in tables.iter_mut().enumerate() {
-            table.is_strict = nth == sure || rng.percent(50);
+            table.is_strict = if is_mixed { nth == sure || rng.percent(50) } else { !are_all_lenient };
         }
-        true
+        is_mixed
     }
 
     /// The index of the column called `name`.
@@ -134,7 +133,7 @@ impl Table {
         let key = of_role(Role::Partition);
         // Counters are transactional in either mode.
         let mode = if self.has_counters { "off" } else { "full" };
-        let strict = if self.is_strict { "AND strict = true " } else { "" };
+        let strict = if self.is_strict { "" } else { "AND strict = false " };
         format!(
             "CREATE TABLE {keyspace}.{} ({columns}PRIMARY KEY (({key}){behind})) WITH {order}transactional_mode = '{mode}' \
              {strict}AND gc_grace_seconds = {GC_GRACE_SECONDS}",

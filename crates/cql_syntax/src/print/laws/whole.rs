@@ -113,8 +113,6 @@ pub(super) fn a_transaction() -> impl Strategy<Value = StatementKind> {
         prop::collection::vec(selector, 1..3).prop_map(|references| Returning::References(references, AT)),
     ];
     (prop::collection::vec(a_let(), 0..3), prop::option::of(returning), prop::collection::vec(a_step(), 0..3))
-        .prop_map(|(lets, returning, body)| {
-            StatementKind::Transaction(Transaction { lets, returning, body, counts_static_row: false, at: AT })
-        })
+        .prop_map(|(lets, returning, body)| StatementKind::Transaction(Transaction { lets, returning, body, at: AT }))
         .boxed()
 }

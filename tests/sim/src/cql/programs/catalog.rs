@@ -38,8 +38,8 @@ pub(crate) struct Catalog {
     pub(crate) is_varied: bool,
     /// Whether its tables have `q`.
     pub(crate) is_composite: bool,
-    /// Whether a base is strict. Clients then also move amounts between the values of `f`.
-    pub(super) has_strict_base: bool,
+    /// Whether clients also move amounts between the values of `f`.
+    pub(super) has_transfers: bool,
     mutant: Option<Mutant>,
 }
 
@@ -62,7 +62,7 @@ impl Catalog {
             sort_keys,
             is_varied: false,
             is_composite: false,
-            has_strict_base: false,
+            has_transfers: false,
             mutant,
         }
     }
@@ -82,15 +82,6 @@ impl Catalog {
         let is_composite = keys.values.len() != MANY_KEYS as usize
             && Rng::from_seed(rng.clone().next_u64()).percent(COMPOSITE_PERCENT);
         Self { keys, uniques, sort_keys, is_composite, is_varied: true, ..Self::empty(mutant) }.with_tables(rng)
-    }
-
-    /// This catalog with strict bases.
-    #[cfg(test)]
-    pub(crate) fn strict(mut self) -> Self {
-        for base in &mut self.tables[..BASES.len()] {
-            base.is_strict = true;
-        }
-        self
     }
 
     pub(crate) fn has_many_keys(&self) -> bool {
@@ -122,7 +113,7 @@ impl Catalog {
 
     fn with_tables(mut self, rng: &mut Rng) -> Self {
         self.tables = BASES.map(|name| self.draw_base(rng, name)).into();
-        self.has_strict_base = self.is_varied && Table::draw_strictness(rng, &mut self.tables);
+        self.has_transfers = self.is_varied && Table::draw_strictness(rng, &mut self.tables);
         let of_key = rng.percent(50).then(|| Filter { column: "c", test: Test::AtLeast(self.keys.values[1].clone()) });
         // The last one has no regular column in its key, so columns that it lacks keep its rows alive.
         let views = [
@@ -158,7 +149,7 @@ impl Catalog {
                 name: name.to_owned(),
                 columns,
                 has_counters: false,
-                is_strict: false,
+                is_strict: true,
                 view,
                 unique: None,
             });
@@ -190,7 +181,7 @@ impl Catalog {
             columns.push(column(DROPPED, Role::Regular));
         }
         let unique = Some(self.draw_index(rng, has_clustering));
-        Table { name: name.to_owned(), columns, has_counters: false, is_strict: false, view: None, unique }
+        Table { name: name.to_owned(), columns, has_counters: false, is_strict: true, view: None, unique }
     }
 
     fn draw_index(&self, rng: &mut Rng, has_clustering: bool) -> UniqueIndex {

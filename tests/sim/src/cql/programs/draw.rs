@@ -45,7 +45,7 @@ impl Catalog {
             } else {
                 ("u", unique)
             };
-            let (amount, zero) = if self.has_strict_base { (", f", ", 0") } else { ("", "") };
+            let (amount, zero) = if self.has_transfers { (", f", ", 0") } else { ("", "") };
             let names = format!("{names}{amount}");
             let values = format!("{values}{zero}");
             text += &format!("INSERT INTO owners (p, g, n, {names}) VALUES ({key}, {g}, {n}, {values}); ");
@@ -87,7 +87,7 @@ impl Catalog {
         let choice = draw.rng.below(20);
         loop {
             let texts = match choice {
-                _ if self.has_strict_base && draw.rng.percent(20) => vec![draw.transfer()],
+                _ if self.has_transfers && draw.rng.percent(20) => vec![draw.transfer()],
                 0 if self.is_varied => vec![draw.wide_write()],
                 0..8 => vec![draw.plain_write(Using::Either)],
                 8 => vec![draw.batch()],
@@ -386,7 +386,7 @@ impl<'d> Draw<'d> {
 
     fn interactive_step(&mut self) -> String {
         match self.rng.below(10) {
-            _ if self.catalog.has_strict_base && self.rng.percent(15) => self.transfer(),
+            _ if self.catalog.has_transfers && self.rng.percent(15) => self.transfer(),
             0..4 => self.read(),
             4 => self.conditional_write(),
             5 => self.chain(),

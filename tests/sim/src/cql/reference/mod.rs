@@ -45,7 +45,7 @@ pub(crate) struct Replayed {
     pub(crate) dropped: usize,
     /// Whether its conditions held, if it had any.
     pub(crate) condition: Option<bool>,
-    /// Whether a condition of a transaction would have the other value under another rule for `!=` on null.
+    /// Whether a condition of a transaction would have the other value if `!=` were true for null.
     pub(crate) relies_on_null: bool,
     /// The numbers of the branches that a transaction has taken.
     pub(crate) branches: Vec<u32>,
@@ -68,10 +68,9 @@ impl Replayed {
         }
     }
 
-    /// The number of warnings in the result of an execution that `has_evaluated` the conditions, or has not. All
-    /// warnings of an overflow count as one.
-    pub(crate) fn warnings(&self, has_evaluated: bool) -> usize {
-        self.dropped + usize::from(self.has_wrapped) + usize::from(self.relies_on_null && has_evaluated)
+    /// The number of warnings in the result. All warnings of an overflow count as one.
+    pub(crate) fn warnings(&self) -> usize {
+        self.dropped + usize::from(self.has_wrapped)
     }
 }
 
@@ -329,7 +328,7 @@ impl<'r> Run<'r> {
             Some(Function::Count) => count(values.count()),
             Some(Function::Sum) => {
                 let total = values.map(|value| strict::number(&value)).sum::<Result<i128, _>>()?;
-                Ok(encoded(Some(self.fitted(total, &table.columns[column].ty, Rule::of(table))?)))
+                Ok(encoded(Some(self.fitted(total, &table.columns[column].ty, Rule::Fail)?)))
             }
             Some(Function::Min) => Ok(encoded(values.min())),
             Some(Function::Max) => Ok(encoded(values.max())),

@@ -17,14 +17,12 @@ fn count_branches(steps: &[BodyStatement]) -> u32 {
     steps.iter().map(count).sum()
 }
 
-/// The comparisons with null for which `!=` is true.
+/// The value of `!=` with a null on either side.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unequal {
-    /// Cassandra's rule.
-    Never,
-    OneSide,
-    /// The rule of release 0.4.0.
-    Always,
+    False,
+    /// Only finds the runs in which the rule has mattered.
+    True,
 }
 
 impl<'r> Run<'r> {
@@ -73,11 +71,9 @@ impl<'r> Run<'r> {
                     for branch in branches {
                         let condition = branch.condition.as_ref();
                         let is_taken = condition
-                            .map_or(Ok(true), |of| self.holds(of, Unequal::OneSide, self.rule_of_condition(of)))?;
-                        for other in [Unequal::Never, Unequal::Always] {
-                            relies_on_null |=
-                                condition.map_or(Ok(true), |of| self.holds(of, other, Rule::Ignore))? != is_taken;
-                        }
+                            .map_or(Ok(true), |of| self.holds(of, Unequal::False, self.rule_of_condition(of)))?;
+                        relies_on_null |= condition.map_or(Ok(true), |of| self.holds(of, Unequal::True, Rule::Ignore))
+                            != Ok(is_taken);
                         if is_taken {
                             taken.push(number);
                             relies_on_null |= self.choose(&branch.body, number + 1, chosen, taken)?;
@@ -151,7 +147,7 @@ impl<'r> Run<'r> {
 
     fn is_null(&self, term: &Term, rule: Rule) -> Result<bool, Stop> {
         match term.as_reference().filter(|of| of.column.is_none()) {
-            Some(row) => Ok(self.referred(&row)?.2.as_ref().is_none_or(|row| row.clustering.is_none())),
+            Some(row) => Ok(self.referred(&row)?.2.is_none()),
             None => Ok(self.evaluated(term, &Type::BigInt, rule)?.is_none()),
         }
     }
@@ -189,8 +185,7 @@ impl<'r> Run<'r> {
         let ty = self.type_of(if left.reads_rows() { left } else { right })?;
         Ok(match (self.evaluated(left, ty, rule)?, self.evaluated(right, ty, rule)?) {
             (Some(left), Some(right)) => select::compare(comparison, left.cmp(&right)),
-            (None, None) => unequal == Unequal::Always && comparison == Comparison::Ne,
-            _ => unequal != Unequal::Never && comparison == Comparison::Ne,
+            _ => unequal == Unequal::True && comparison == Comparison::Ne,
         })
     }
 

@@ -149,7 +149,7 @@ fn a_recovered_transfer_that_a_strict_table_refuses_has_no_effect() {
     let credits = [format!("n += {} WHERE p = 0", i64::MAX), "n += 1 WHERE p = 2".to_owned()];
     for (has_views, credit) in [false, true].into_iter().flat_map(|has_views| credits.clone().map(|of| (has_views, of)))
     {
-        let scene = |mutant| Scene::of(Catalog::draw(&mut stream(7, 0), mutant).strict(), has_views, mutant);
+        let scene = |mutant| Scene::of(Catalog::draw(&mut stream(7, 0), mutant), has_views, mutant);
         check_scene(scene, "refused by a strict table", &[(Mutant::StrictTableWraps, "T-REPLAY")], |scene| {
             scene.run("INSERT INTO owners (p, n) VALUES (1, 1)");
             let debit = "UPDATE owners SET n -= 1 WHERE p = 1";
