@@ -9,4 +9,5 @@ timeouts: [slow_pre_accept, slow_read, rpc_timeout, inform_delay, bundle_wait, d
 feed: [retention, max_bytes, delay]
 check: [period, rate]
 snapshots: [count_max, idle_max, age_max]
+auth: [ignore_roles]
 statistics: [slow_threshold]

@@ -4,6 +4,7 @@
 //! login nor a request reads storage. It can be used from any thread.
 #![deny(missing_docs)]
 
+mod anonymous;
 mod audit;
 mod audit_file;
 mod counter;
@@ -15,6 +16,7 @@ mod rate;
 mod role_cache;
 mod throttle;
 
+pub use anonymous::{AnonymousGate, AnonymousVerdict, ClusterRoles, LOGINS_ARE_MISSING};
 pub use audit::{AuditLog, Event, Record};
 pub use counter::CacheStats;
 pub use login::{Authenticator, LoginCounts, LoginError};

@@ -13,7 +13,6 @@ use object_store::{
 };
 use std::cell::{Cell, OnceCell};
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -255,7 +254,7 @@ impl Store for Storage {
         self.check_present()?;
         let dir = std::path::PathBuf::from(self.full_name(folder));
         // A backup holds all rows and the password hashes.
-        if let Err(error) = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir) {
+        if let Err(error) = files::create_private_dir(&dir) {
             let text = format!("{}: {error}", dir.display());
             return Err(if error.kind() == ErrorKind::StorageFull {
                 Error::Unavailable(text)

@@ -33,15 +33,25 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if args.node.is_some() {
         config.choose_node(args.node)?;
     }
+    for id in checked_nodes(&config) {
+        if let Some(listen) = config.client_listen(NodeId(id)) {
+            config.auth.check_exposure(&listen)?;
+        }
+    }
     let tls = check_tls(&config)?;
     say(&(summary(&file.display().to_string(), &config) + &tls));
     Ok(OK)
 }
 
+/// The chosen node, or else all nodes.
+fn checked_nodes(config: &Config) -> Vec<u32> {
+    let all = || config.cluster.nodes.iter().map(|node| node.id).collect();
+    config.node.id.map_or_else(all, |id| vec![id])
+}
+
 /// Checks the TLS files of the chosen node. If none is chosen, checks every node whose key is on this machine.
 fn check_tls(config: &Config) -> Result<String, Error> {
-    let all = || config.cluster.nodes.iter().map(|node| node.id).collect();
-    let ids: Vec<u32> = config.node.id.map_or_else(all, |id| vec![id]);
+    let ids = checked_nodes(config);
     let has_key = |id: &u32| config.tls_settings(NodeId(*id)).key_file.exists();
     // The administrator keeps the nodes' certificates, but not their keys.
     let has_certificate = |id: &u32| config.tls_settings(NodeId(*id)).cert_file.exists();

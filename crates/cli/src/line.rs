@@ -107,7 +107,17 @@ fn advise(mut error: clap::Error) -> clap::Error {
     error
 }
 
+/// Whether the command may write rows or password hashes to files. The others write files that nodes of another user must
+/// read, such as certificates, and set the modes of their secrets themselves.
+fn writes_user_data(command: &Command) -> bool {
+    use Command::{Backup, Cql, Demo, Dev, Feed, Import, Rebuild, Serve};
+    matches!(command, Serve(_) | Dev(_) | Rebuild(_) | Demo(_) | Backup(_) | Feed(_) | Import(_) | Cql(_))
+}
+
 fn run(command: &Command) -> Result<u8, Error> {
+    if writes_user_data(command) {
+        node::keep_files_private();
+    }
     match command {
         Command::Serve(args) => crate::serve::run(args),
         Command::Dev(args) => crate::dev::run(args),

@@ -223,6 +223,9 @@ impl Session {
     }
 
     fn perform(&mut self, stream: i16, request: Request<'_>, asked: RequestOptions) -> Result<Step, Error> {
+        if !matches!(request, Request::Options) {
+            self.admit_anonymous()?;
+        }
         match request {
             Request::Options => self.outbox.send(stream, opcode::SUPPORTED, Prefix::NONE, put_supported),
             Request::Startup(options) => return self.start(stream, &options),

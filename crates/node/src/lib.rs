@@ -52,7 +52,7 @@ pub use health::verdict;
 pub use peers::admission::is_lost_directory;
 pub use quorum_service::probe_hints;
 pub use setup::{FileState, NodeSetup};
-pub use setup::{read_key, read_secrets};
+pub use setup::{keep_files_private, read_key, read_secrets};
 pub use sites::{configured_sites, misplaced_warning};
 pub use startup::hardened_only::{HardenedOnly, arm_fallback, disarm_fallback, fall_back, fallback_reason};
 pub use startup::local::LocalCluster;

@@ -5,6 +5,7 @@ use crate::clock::Clock;
 use crate::identities::{self, unix_seconds};
 use crate::links::Dialler;
 use auth::{AdminPublic, KeyRing, NodeSecrets, Successors, keygen};
+use nix::sys::stat::{Mode, umask};
 use protocol::Bytes;
 use protocol::NodeId;
 use quorum::Interceptor;
@@ -200,6 +201,12 @@ fn unreadable(path: &Path, error: &io::Error) -> Error {
         _ => "check the path in [security]",
     };
     Error::Config(format!("{}: cannot be read: {error}; {remedy}", path.display()))
+}
+
+/// Closes all files and directories that this process creates to other users, also those of its libraries.
+pub fn keep_files_private() {
+    let others = Mode::S_IRWXG | Mode::S_IRWXO;
+    umask(umask(others) | others);
 }
 
 /// Reads a secret key file and warns if other users can access it.

@@ -2,6 +2,7 @@
 
 use super::problem::Problem;
 use super::units::{duration, size};
+use super::{Address, Error};
 use access::password::COSTS;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -22,6 +23,8 @@ pub enum UnconfirmedRoles {
 #[serde(deny_unknown_fields, default)]
 pub struct AuthSection {
     pub enabled: bool,
+    pub allow_anonymous: bool,
+    pub ignore_roles: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub superuser_password_file: Option<PathBuf>,
     #[serde(with = "duration")]
@@ -45,6 +48,8 @@ impl Default for AuthSection {
     fn default() -> Self {
         Self {
             enabled: false,
+            allow_anonymous: false,
+            ignore_roles: false,
             superuser_password_file: None,
             max_staleness: Duration::from_secs(30),
             unconfirmed_roles: UnconfirmedRoles::Refuse,
@@ -59,6 +64,21 @@ impl Default for AuthSection {
 }
 
 impl AuthSection {
+    /// Fails if other hosts could use a client port at `listen` without a login, unless the operator has allowed that.
+    pub fn check_exposure(&self, listen: &Address) -> Result<(), Error> {
+        let is_loopback = match listen {
+            Address::Ip(address) => address.ip().to_canonical().is_loopback(),
+            Address::Name(name, _) => name == "localhost",
+        };
+        if self.enabled || self.allow_anonymous || is_loopback {
+            return Ok(());
+        }
+        Err(Error(format!(
+            "the client port {listen} has no logins, so any host that reaches it could read and drop all data; set \
+             [auth] enabled = true, or listen on loopback, or set [auth] allow_anonymous = true"
+        )))
+    }
+
     pub(super) fn validate(&self) -> Result<(), Problem> {
         let require = |holds, key, range: &str| match holds {
             true => Ok(()),

@@ -37,6 +37,7 @@ reloadable! {
     feed: retention, max_bytes, delay;
     check: period, rate;
     snapshots: count_max, idle_max, age_max;
+    auth: ignore_roles;
     statistics: slow_threshold;
 }
 

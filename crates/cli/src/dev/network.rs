@@ -12,14 +12,17 @@ use tokio::net::TcpSocket;
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "network")]
 pub(crate) struct Args {
-    /// Serve clients and the console on this IP address, such as 0.0.0.0, or :: for IPv4 and IPv6. Logins are off
-    /// without a password [default: 127.0.0.1]
+    /// Serve clients and the console on this IP address, such as 0.0.0.0, or :: for IPv4 and IPv6. Any but a
+    /// loopback address needs a password or --allow-anonymous [default: 127.0.0.1]
     #[arg(long, value_name = "IP", env = "ACCORDD_LISTEN")]
     pub listen: Option<IpAddr>,
     /// The address that drivers are told for the first node; the others have the following ports [default: that of
     /// --listen or, for 0.0.0.0, of this host's name]
     #[arg(long, value_name = "HOST:PORT", env = "ACCORDD_ADVERTISE", requires = "listen")]
     pub advertise: Option<Address>,
+    /// Serve other hosts without logins. Anyone who reaches the ports can then read and drop all data.
+    #[arg(long, env = "ACCORDD_ALLOW_ANONYMOUS")]
+    pub allow_anonymous: bool,
 }
 
 impl Args {
@@ -29,8 +32,11 @@ impl Args {
         let mut configs = Vec::new();
         for entry in &stored.cluster.nodes {
             let mut config = shared.clone();
+            config.auth.allow_anonymous |= self.allow_anonymous;
             if let Some(listen) = self.listen.map(supported) {
-                config.client_port.listen = Some(SocketAddr::new(listen, entry.client_address().port()));
+                let address = SocketAddr::new(listen, entry.client_address().port());
+                config.auth.check_exposure(&address.into()).map_err(|_| exposed(address))?;
+                config.client_port.listen = Some(address);
                 if config.metrics.address == MetricsSection::default().address {
                     config.metrics.address = listen.to_string();
                     // The client port shows the same data on the same address, and takes passwords unencrypted too.
@@ -59,6 +65,13 @@ impl Args {
         }
         Ok(config)
     }
+}
+
+fn exposed(address: SocketAddr) -> Error {
+    Error::Config(format!(
+        "the client port {address} has no logins, so any host that reaches it could read and drop all data; set \
+         ACCORDD_ADMIN_PASSWORD to turn logins on, or pass --allow-anonymous (ACCORDD_ALLOW_ANONYMOUS=true)"
+    ))
 }
 
 /// The image listens on `::`, and must also start on a kernel without IPv6.

@@ -23,7 +23,7 @@ pub(super) fn with_logins_and<F: Future<Output = ()>>(config: PortConfig, test: 
         admin_password,
         resets_admin: false,
     };
-    let security = Security { access: Some(Arc::new(Access::new(settings).unwrap())), audit: None };
+    let security = Security { access: Some(Arc::new(Access::new(settings).unwrap())), ..Security::default() };
     with_node(OneNode::secured(security), config, test);
 }
 

@@ -13,7 +13,7 @@ pub(crate) use concealment::Concealment;
 use crate::error::Error;
 use crate::outbox::Outbox;
 use crate::statement::Statement;
-use access::{Access, AuditLog, Event, Record};
+use access::{Access, AnonymousGate, AuditLog, Event, Record};
 use std::sync::Arc;
 
 /// The access control of a node. By default it has none.
@@ -21,6 +21,8 @@ use std::sync::Arc;
 pub struct Security {
     /// Set if clients must log in.
     pub access: Option<Arc<Access>>,
+    /// Without `access`: whether the cluster has no logins either.
+    pub anonymous: Arc<AnonymousGate>,
     /// Set if the node keeps an audit log.
     pub audit: Option<Arc<AuditLog>>,
 }

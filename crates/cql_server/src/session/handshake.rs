@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::security::login::{self, AUTHENTICATOR, CANNOT_CHECK_LOGINS, PendingLogin};
 use crate::system::CQL_VERSION;
 use crate::wire::Put;
+use access::{AnonymousVerdict, LOGINS_ARE_MISSING};
 use cql_wire::compression::Compression;
 use cql_wire::envelope::KEYED_OPTION;
 use std::cell::Cell;
@@ -66,11 +67,17 @@ impl Session {
                 "{CANNOT_CHECK_LOGINS}; its log says why; use a client key or another node"
             )));
         }
+        let anonymous = self.server.security().anonymous.verdict();
+        if anonymous == AnonymousVerdict::Refuse && !is_keyed {
+            return Err(Error::Unauthorized(LOGINS_ARE_MISSING.into()));
+        }
         if self.server.security().access.is_some() && !is_keyed {
             self.stage = Stage::AwaitingCredentials;
             self.outbox.send(stream, opcode::AUTHENTICATE, Prefix::NONE, |body| body.put_string(AUTHENTICATOR));
         } else {
-            let needs_proof = self.server.security().access.is_some() || self.server.config().takes_only_keys;
+            let needs_proof = self.server.security().access.is_some()
+                || self.server.config().takes_only_keys
+                || anonymous == AnonymousVerdict::Refuse;
             self.stage = if is_keyed { Stage::Keyed(Rc::new(Cell::new(!needs_proof))) } else { Stage::Open };
             self.outbox.send(stream, opcode::READY, Prefix::NONE, |_| {});
         }
@@ -80,6 +87,25 @@ impl Session {
         self.outbox.with_output(|output| output.set_compression(self.compression));
         self.client.record_startup(self.outbox.version(), options, self.is_open());
         Ok(if self.is_open() { Step::Opened } else { Step::Challenged })
+    }
+
+    /// Fails if the client has not logged in although the cluster may have roles. The first role can appear at any time,
+    /// so every request of an open connection passes here.
+    pub(super) fn admit_anonymous(&self) -> Result<(), Error> {
+        if !matches!(self.stage, Stage::Open) {
+            return Ok(());
+        }
+        let unknown =
+            "this node has no logins, and cannot confirm that the cluster has none; retry or use another node";
+        match self.server.security().anonymous.verdict() {
+            AnonymousVerdict::Serve => Ok(()),
+            AnonymousVerdict::Refuse => Err(Error::Unauthorized(LOGINS_ARE_MISSING.into())),
+            // The refresh of the schema that this error starts also reads the roles.
+            AnonymousVerdict::Ask if self.renewed.is_none() => Err(Error::Missing(unknown.into())),
+            // The node has nothing to protect, and `accordd status` must be able to ask it why it reaches no quorum.
+            AnonymousVerdict::Ask if self.server.backend().schema().keyspaces.is_empty() => Ok(()),
+            AnonymousVerdict::Ask => Err(Error::Unavailable { message: unknown.into(), required: 1, alive: 0 }),
+        }
     }
 
     /// Handles AUTH_RESPONSE.

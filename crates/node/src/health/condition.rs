@@ -70,6 +70,8 @@ conditions! {
     NoQuorum = "no_quorum", NotReady;
     /// It refuses logins until a quorum [confirms its roles](security.md#revocation-and-caches).
     RolesUnconfirmed = "roles_unconfirmed", NotReady;
+    /// The cluster has roles, but the node has no [logins](security.md#turning-on-logins).
+    LoginsMissing = "logins_missing", NotReady;
     /// It is joining, replacing, leaving, fenced or rejoining.
     NotNormal = "not_normal", NotReady;
     /// It lacks transactions or the schema, and is [fetching them](operations.md#catching-up).

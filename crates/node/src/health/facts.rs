@@ -41,6 +41,8 @@ pub struct Facts {
     pub lacks_write_quorum: bool,
     /// The node refuses logins, because its roles may be outdated.
     pub refuses_logins: bool,
+    /// The node refuses all clients, because the cluster has roles and the node has no logins.
+    pub lacks_logins: bool,
     /// No quorum has confirmed its roles recently.
     pub has_stale_roles: bool,
     /// The node's state as a member, unless that is `normal`.

@@ -112,6 +112,9 @@ impl Verdict {
             let detail = "the node has not confirmed its roles with a quorum, so it refuses logins";
             self.report(Condition::RolesUnconfirmed, own, detail);
         }
+        if facts.lacks_logins {
+            self.report(Condition::LoginsMissing, own, access::LOGINS_ARE_MISSING);
+        }
         if let Some(state) = facts.abnormal_state {
             self.report(Condition::NotNormal, own, not_normal(state));
         } else if let Some(why) = &facts.lag {
@@ -391,6 +394,7 @@ mod tests {
             Condition::WritesRefused => facts.quorum_shortage = why,
             Condition::NoQuorum => facts.lacks_write_quorum = true,
             Condition::RolesUnconfirmed => facts.refuses_logins = true,
+            Condition::LoginsMissing => facts.lacks_logins = true,
             Condition::NotNormal => facts.abnormal_state = Some("joining"),
             Condition::CatchingUp => facts.lag = why,
             Condition::Refilling => facts.refill = why,

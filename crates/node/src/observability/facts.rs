@@ -26,6 +26,7 @@ pub(crate) fn facts(sources: &Sources) -> Facts {
         hang: view.detection.refusal().map(|(_, why)| why),
         not_admitted: admission.not_joined(),
         refuses_logins: view.security.access.as_ref().is_some_and(|access| !access.roles.is_usable()),
+        lacks_logins: view.security.anonymous.verdict() == access::AnonymousVerdict::Refuse,
         has_stale_roles: view.security.access.as_ref().is_some_and(|access| !access.roles.is_fresh()),
         clock_objection: sources.time.objection(),
         clock_warning: sources.time.warning(),

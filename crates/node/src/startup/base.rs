@@ -100,7 +100,9 @@ impl NodeBase {
             !has_password && (is_fetched || progress.is_some() || !cluster.topology.reads(id, &roles_key(group)));
         let roles = replayed.stored(&roles_key(group))?;
         let has_roles = may_skip || roles.is_some();
-        let security = if serves_clients { security::open(setup, has_roles)? } else { Security::default() };
+        let expects_roles = is_fetched || files.expects_roles();
+        let security =
+            if serves_clients { security::open(setup, has_roles, expects_roles)? } else { Security::default() };
         // They stay unconfirmed until a quorum answers, but are all that a node without one has.
         if let Some(roles) = &roles {
             security::roles_written(&security, roles);
@@ -165,9 +167,11 @@ impl NodeBase {
     }
 }
 
-/// Persists the metadata of a node that is not running.
+/// Persists the metadata that a node has fetched before it runs. The node does not know yet whether that cluster has roles.
 pub(crate) fn store_cluster(data_dir: &Path, cluster: &Cluster) -> Result<(), Error> {
-    let written = Files::new(data_dir).write_register(Register::Metadata, &cluster.metadata.encode());
+    let files = Files::new(data_dir);
+    let marked = files.set_expects_roles(true);
+    let written = marked.and_then(|()| files.write_register(Register::Metadata, &cluster.metadata.encode()));
     written
         .map_err(|error| Error::Failed(format!("{}: cannot store the cluster's metadata: {error}", data_dir.display())))
 }

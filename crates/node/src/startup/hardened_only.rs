@@ -112,11 +112,14 @@ impl HardenedOnly {
 
     async fn open_and_serve(mut setup: NodeSetup, reason: Option<String>, fatal: Fatal) -> Result<Self, Error> {
         let failed = |error: &dyn std::fmt::Display| Error::Failed(format!("{}: {error}", setup.data_dir.display()));
-        std::fs::create_dir_all(&setup.data_dir).map_err(|error| failed(&error))?;
+        security::check_exposure_early(&setup).await?;
+        files::create_private_dir(&setup.data_dir).map_err(|error| failed(&error))?;
         let mut lock = DirLock::acquire(&setup.data_dir).map_err(|error| Error::Failed(error.to_string()))?;
         lock.record_pid();
         // The stored metadata only adds links: the failure may have come from it.
-        let stored = crate::topology::Files::new(&setup.data_dir).cluster().ok().flatten();
+        let metadata_files = crate::topology::Files::new(&setup.data_dir);
+        let stored = metadata_files.cluster().ok().flatten();
+        let expects_roles = metadata_files.expects_roles();
         let has_run_accord = stored.is_some();
         let security = security::open_hardened_only(&setup, has_run_accord);
         let configured = Rc::new(setup.config.founding(|_| protocol::Bytes::default())?);
@@ -167,7 +170,8 @@ impl HardenedOnly {
             spawn_local(port.run());
         }
         let address = Port::Client.resolve(&config, id).await?;
-        let takes_only_keys = config.auth.enabled && security.access.is_none();
+        let needs_logins = config.auth.enabled || (expects_roles && !config.auth.ignore_roles);
+        let takes_only_keys = needs_logins && security.access.is_none();
         let port_config = PortConfig { takes_only_keys, ..config.port_config() };
         let advertised = match config.advertised(id) {
             Some(listed) => listed.resolve().await.unwrap_or(address),

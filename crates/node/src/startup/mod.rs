@@ -2,6 +2,7 @@
 
 mod base;
 mod catch_up;
+mod cluster_roles;
 pub(super) mod hardened_only;
 mod import;
 mod key_reload;

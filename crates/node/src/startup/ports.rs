@@ -32,6 +32,9 @@ impl Port {
             let text = format!("{listen} resolves to {}, which other machines cannot reach; {remedy}", found.ip());
             return Err(Error::Failed(text));
         }
+        if matches!(self, Self::Client) {
+            config.auth.check_exposure(&found.into())?;
+        }
         Ok(found)
     }
 

@@ -145,7 +145,7 @@ pub fn is_being_rebuilt(dir: &Path) -> bool {
 /// Locks the directory. Fails if it has more than the files of an interrupted rebuild or a refused start.
 fn lock_unused(setup: &NodeSetup) -> Result<DirLock, Error> {
     let dir = &setup.data_dir;
-    std::fs::create_dir_all(dir).map_err(|error| unusable(dir, &error))?;
+    files::create_private_dir(dir).map_err(|error| unusable(dir, &error))?;
     let lock = DirLock::acquire(dir).map_err(|error| Error::Failed(error.to_string()))?;
     if !is_being_rebuilt(dir) && has_data(setup) {
         return Err(Error::Failed(format!(

@@ -1,21 +1,21 @@
 //! Sets up a node's logins and audit log from `[auth]`.
 
+use super::ports::Port;
 use crate::Error;
 use crate::setup::NodeSetup;
-use access::{Access, AuditLog, Settings, password};
+use access::{Access, AnonymousGate, AuditLog, ClusterRoles, Settings, password};
 use cql_server::Security;
 use cql_txn::roles::{Catalog, Secret};
-use protocol::NodeId;
 use settings::{AuthSection, Config, UnconfirmedRoles};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tracing::{error, warn};
 
 /// The audit log's default name in the data directory.
 const AUDIT_FILE: &str = "audit.jsonl";
 
-/// Opens the audit log and prepares the caches. `has_roles` tells that the first role needs no creating.
-pub(super) fn open(setup: &NodeSetup, has_roles: bool) -> Result<Security, Error> {
+/// Opens the audit log and prepares the caches. `has_roles` tells that the first role needs no creating. With
+/// `expects_roles`, a node without logins asks a quorum before it serves a client.
+pub(super) fn open(setup: &NodeSetup, has_roles: bool, expects_roles: bool) -> Result<Security, Error> {
     let auth = &setup.config.auth;
     if auth.resets_admin && !auth.enabled {
         return Err(Error::Config("--reset-admin-password requires [auth] enabled = true".to_owned()));
@@ -27,7 +27,9 @@ pub(super) fn open(setup: &NodeSetup, has_roles: bool) -> Result<Security, Error
             Error::Config(format!("{}: cannot open the audit log: {error}; check [auth] audit_file", path.display()))
         })
     });
-    Ok(Security { access: access.map(Arc::new), audit: audit.transpose()?.map(Arc::new) })
+    let roles = if expects_roles && !auth.enabled { ClusterRoles::Unknown } else { ClusterRoles::Absent };
+    let anonymous = Arc::new(AnonymousGate::new(roles, auth.ignore_roles));
+    Ok(Security { access: access.map(Arc::new), anonymous, audit: audit.transpose()?.map(Arc::new) })
 }
 
 /// A node that serves only hardened tables knows one role, `admin`, whose password is in the file. If the node `has_run_accord`,
@@ -42,7 +44,7 @@ pub(super) fn open_hardened_only(setup: &NodeSetup, has_run_accord: bool) -> Sec
         return Security::default();
     }
     // Verifying clients need no login.
-    open(setup, false).inspect_err(|error| warn!("no role can log in: {error}")).unwrap_or_default()
+    open(setup, false, false).inspect_err(|error| warn!("no role can log in: {error}")).unwrap_or_default()
 }
 
 fn open_access(auth: &AuthSection, has_roles: bool) -> Result<Access, Error> {
@@ -73,7 +75,12 @@ fn admin_password(auth: &AuthSection) -> Result<Secret, Error> {
 
 /// Updates the caches after a write to the roles key.
 pub(super) fn roles_written(security: &Security, stored: &[u8]) {
-    let Some(access) = &security.access else { return };
+    let Some(access) = &security.access else {
+        if !stored.is_empty() {
+            security.anonymous.learn(ClusterRoles::Present);
+        }
+        return;
+    };
     match Catalog::decode(stored) {
         Ok(catalog) => access.install(catalog),
         // Renewals fail for the same reason, so the old roles expire.
@@ -81,13 +88,11 @@ pub(super) fn roles_written(security: &Security, stored: &[u8]) {
     }
 }
 
-/// Warns if other hosts can use the client port without a login.
-pub(super) fn warn_if_exposed(config: &Config, id: NodeId, listen: SocketAddr) {
-    if !config.auth.enabled && !listen.ip().to_canonical().is_loopback() {
-        warn!(
-            "node {} accepts clients on {listen} without a login, so any host that reaches it can read and drop all \
-             data; set [auth] enabled = true",
-            id.0
-        );
+/// Refuses an exposed client port before a new node waits to be added. [`Port::resolve`] checks again, because a name may
+/// not resolve yet.
+pub(super) async fn check_exposure_early(setup: &NodeSetup) -> Result<(), Error> {
+    match Port::Client.resolve(&setup.config, setup.id).await {
+        Err(error @ Error::Config(_)) => Err(error),
+        _ => Ok(()),
     }
 }

@@ -78,6 +78,7 @@ impl Node {
 
     async fn recover_and_serve(mut setup: NodeSetup, fatal: Fatal) -> Result<Self, Error> {
         rebuild::is_whole(&setup.data_dir)?;
+        super::security::check_exposure_early(&setup).await?;
         let is_closing = Rc::new(Cell::new(false));
         let health = Rc::new(Health::default());
         let fatal = until_closing(&is_closing, recording_health(&health, fatal));
@@ -201,6 +202,7 @@ impl Node {
     pub fn reconfigure(&self, config: &Arc<Config>) {
         let NodeServices { view, worker, topology, quorum, admission, .. } = &*self.services;
         view.reloaded.store(Arc::clone(config));
+        view.security.anonymous.set_ignores_roles(config.auth.ignore_roles);
         self.clients.reconfigure(worker.port.reconfigure(config.port_config()));
         for handle in &worker.workers.handles {
             let placement = Arc::clone(&view.cluster.load().topology);
@@ -371,6 +373,7 @@ impl NodeBase {
                 services.view.config.node.memory_max,
             )),
             spawn_local(keep_schema_current(Rc::clone(services))),
+            spawn_local(super::cluster_roles::follow(Rc::clone(services), Files::new(&self.data_dir))),
             spawn_local(build_indexes(Rc::clone(services), Arc::clone(&self.rows))),
             spawn_local(drop_tables(
                 Arc::clone(&services.view),

@@ -166,7 +166,8 @@ pub(super) async fn keep_schema_current(services: Rc<NodeServices>) {
         let staleness = services.view.staleness.raised();
         let is_known = services.admission.is_admitted();
         services.view.is_unadmitted.store(!is_known, Ordering::Relaxed);
-        let is_refreshed = is_known && timeout(REFRESH_TIMEOUT, refresh_schema(&services)).await == Ok(true);
+        let refresh = async { tokio::join!(refresh_schema(&services), super::cluster_roles::refresh(&services)) };
+        let is_refreshed = is_known && timeout(REFRESH_TIMEOUT, refresh).await == Ok((true, true));
         if is_refreshed {
             services.health.set_has_schema();
             services.quorum.on_schema_confirmed(*services.view.cluster_version.borrow());

@@ -82,7 +82,6 @@ impl NodeBase {
     /// Binds the client port.
     pub(super) async fn client_port(&self, view: &ClusterView) -> Result<TcpListener, Error> {
         let listen = Port::Client.resolve(&self.config, self.id).await?;
-        security::warn_if_exposed(&self.config, self.id, listen);
         let bound = TcpListener::bind(listen).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
         let (address, listener) =
             bound.map_err(|error| Port::Client.bind_error(&format!("cannot listen on {listen}: {error}")))?;

@@ -109,8 +109,12 @@ pub(crate) fn recover(
     workers: u16,
 ) -> Result<ReplayedState, Error> {
     let dir = &setup.data_dir;
-    std::fs::create_dir_all(dir)
-        .map_err(|error| Error::Failed(format!("{}: cannot create the data directory: {error}", dir.display())))?;
+    files::create_private_dir(dir).map_err(|error| {
+        Error::Failed(format!(
+            "{}: cannot create the data directory, or close it to other users: {error}",
+            dir.display()
+        ))
+    })?;
     let lock = DirLock::acquire(dir).map_err(failed)?;
     let owner = owner(setup);
     let options = setup.config.journal_options(owner, crate::entropy::number()?);

@@ -7,6 +7,7 @@
 //! metadata/capture                     the same, with the last report of a continuous backup
 //! metadata/checks                      the same, with the results of `accordd check`
 //! metadata/drops                       the same, with the drops that DDL statements wait for
+//! metadata/logins                      an empty value; it exists while the cluster has roles, or may have them
 //! ```
 
 use crate::Error;
@@ -26,6 +27,7 @@ const CAPTURE: &str = "capture";
 const CHANGES: &str = "schema-";
 const CHECKS: &str = "checks";
 const DROPS: &str = "drops";
+const LOGINS: &str = "logins";
 const PROGRESS: &str = "progress";
 const RESTORE: &str = "restore";
 const PROGRESS_FORMAT: [u8; 1] = [1];
@@ -90,6 +92,19 @@ impl Files {
 
     pub(super) fn write_drops(&self, drops: &PendingDrops) -> io::Result<()> {
         self.write(DROPS, &cluster::encode(&PROGRESS_FORMAT, drops))
+    }
+
+    /// Whether the cluster has roles, or may have them.
+    pub(crate) fn expects_roles(&self) -> bool {
+        self.dir.join(LOGINS).exists()
+    }
+
+    pub(crate) fn set_expects_roles(&self, expects_roles: bool) -> io::Result<()> {
+        match (self.expects_roles(), expects_roles) {
+            (false, true) => self.write(LOGINS, &[]),
+            (true, false) => fs::remove_file(self.dir.join(LOGINS)),
+            _ => Ok(()),
+        }
     }
 
     /// `None` unless a backup was restored into the node.

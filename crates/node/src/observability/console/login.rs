@@ -1,8 +1,7 @@
 //! Who may see the console. It shows partition keys and statements, so it is as private as the rows.
 
-use super::report::Page;
 use crate::observability::http::{Response, plain};
-use access::{Access, Event, LoginError, Record};
+use access::{Access, AnonymousVerdict, Event, LOGINS_ARE_MISSING, LoginError, Record};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use cql_server::Security;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue, WWW_AUTHENTICATE};
@@ -18,20 +17,19 @@ pub(super) async fn refusal(
     is_shared: bool,
     headers: &HeaderMap,
     client: IpAddr,
-    page: Option<Page>,
 ) -> Option<Response> {
+    // An operator who has opened the port for Prometheus has not thereby published partition keys.
+    if !is_shared && !client.to_canonical().is_loopback() {
+        let text = format!("this port has no TLS, so only the node's own machine may see the console; {REMEDY}");
+        return Some(plain(StatusCode::FORBIDDEN, &text));
+    }
     let Some(access) = &security.access else {
-        if !is_shared && !is_open_to(client, page) {
-            let text = format!("only the node's own machine may see this page; {REMEDY}");
-            return Some(plain(StatusCode::FORBIDDEN, &text));
+        if security.anonymous.verdict() == AnonymousVerdict::Refuse {
+            return Some(plain(StatusCode::FORBIDDEN, LOGINS_ARE_MISSING));
         }
         let text = "without logins, open the console by an IP address or as localhost";
         return (!names_no_domain(headers)).then(|| plain(StatusCode::FORBIDDEN, text));
     };
-    if !is_shared && !client.to_canonical().is_loopback() {
-        let text = format!("this port does not encrypt passwords; {REMEDY}");
-        return Some(plain(StatusCode::FORBIDDEN, &text));
-    }
     let Some((name, password)) = credentials(headers) else { return Some(challenge("log in as a superuser")) };
     let (status, why) = log_in(access, client, &name, &password).await.err()?;
     if let Some(audit) = &security.audit {
@@ -43,11 +41,6 @@ pub(super) async fn refusal(
         });
     }
     Some(if status == StatusCode::UNAUTHORIZED { challenge(&why) } else { plain(status, &why) })
-}
-
-/// Without logins. An operator who has opened the port for Prometheus has not thereby published statements and clients.
-fn is_open_to(client: IpAddr, page: Option<Page>) -> bool {
-    client.to_canonical().is_loopback() || page.is_none_or(|page| page == Page::Overview)
 }
 
 /// A foreign web page could read the console by pointing its own domain at the node's address.
@@ -85,18 +78,4 @@ fn challenge(why: &str) -> Response {
         .headers_mut()
         .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"accordd\", charset=\"UTF-8\""));
     response
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn without_logins_another_machine_sees_only_the_overview() {
-        for (page, _) in Page::ALL {
-            let seen = ["127.0.0.1", "::ffff:127.0.0.1", "192.0.2.1"]
-                .map(|from| is_open_to(from.parse().unwrap(), Some(page)));
-            assert_eq!(seen, [true, true, page == Page::Overview]);
-        }
-    }
 }

@@ -100,8 +100,7 @@ impl Console {
         let path = request.uri().path();
         let page = path.strip_prefix("/console/cluster/").and_then(Page::named);
         let is_shared = sources.view.config.auth.shares_console;
-        if let Some(refusal) = login::refusal(&sources.view.security, is_shared, request.headers(), client, page).await
-        {
+        if let Some(refusal) = login::refusal(&sources.view.security, is_shared, request.headers(), client).await {
             return refusal;
         }
         let mut response = if let Some((_, kind, content)) = FILES.into_iter().find(|(known, ..)| *known == path) {
