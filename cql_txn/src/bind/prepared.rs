@@ -312,6 +312,11 @@ impl Prepared {
             || self.template.logic.plan.statements.iter().any(|statement| statement.ttl.is_some())
     }
 
+    /// Whether one of its writes has USING TIMESTAMP.
+    pub fn sets_timestamp(&self) -> bool {
+        self.template.writes.iter().any(|write| write.times.timestamp.is_some())
+    }
+
     /// Whether it is a write or a batch with IF.
     pub fn is_conditional(&self) -> bool {
         matches!(self.template.returning, ReturningUse::Applied(_))

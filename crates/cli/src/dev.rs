@@ -14,7 +14,7 @@ use node::logging::{self, LogFormat};
 use node::{NodeReport, NodeSetup, NodeThread, abort_on_panic};
 use protocol::{NodeId, NodeSet};
 use regions::Regions;
-use settings::{Config, METRICS_PORT_STEP, read_text};
+use settings::{Config, LimitsSection, METRICS_PORT_STEP, read_text};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,6 +29,9 @@ const NODES_MAX: u16 = 9;
 
 /// Offset of a node's peer port from its client port.
 const PEER_PORT_STEP: u16 = 2 * METRICS_PORT_STEP;
+
+/// Replaces the default of `[limits] clock_jump_max`, because a laptop stays off for a holiday of three weeks.
+const CLOCK_JUMP_MAX: Duration = Duration::from_secs(24 * 86_400);
 
 /// Scripts wait for this line, which is printed last.
 const READY: &str = "ready; press Ctrl-C to stop\n";
@@ -53,6 +56,9 @@ pub(crate) struct Args {
     /// ports open after the last one. Repeat for several.
     #[arg(long, value_name = "PATH", env = "ACCORDD_INIT")]
     pub init: Vec<PathBuf>,
+    /// Confirm that the system clock is right, after over three weeks without a start. Rows expire by it.
+    #[arg(long, env = "ACCORDD_ACCEPT_CLOCK")]
+    pub accept_clock: bool,
     #[command(flatten)]
     pub login: login::Args,
     #[command(flatten)]
@@ -105,6 +111,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         config = login::turn_on(config, &file, password)?;
     }
     config.cluster.allow_missing_replicas.get_or_insert(true);
+    config.limits.accepts_clock = args.accept_clock;
+    if config.limits.clock_jump_max == LimitsSection::default().clock_jump_max {
+        config.limits.clock_jump_max = CLOCK_JUMP_MAX;
+    }
     let configs = without_removed(args.network.node_configs(&config)?, &args.dir)?;
     let is_first_start = first_start::is_due(&config);
     let scripts = if is_first_start { first_start::scripts(&args.init)? } else { Vec::new() };
@@ -253,16 +263,19 @@ fn with_port_advice(error: Error) -> Error {
     }
 }
 
-/// Returns the reports of the nodes that still run.
-async fn wait_until_ready(nodes: &[NodeThread]) -> Vec<NodeReport> {
+/// Returns the reports of the nodes that still run. Fails if they do not trust the clock, which they share.
+async fn wait_until_ready(nodes: &[NodeThread]) -> Result<Vec<NodeReport>, Error> {
     let mut reports = Vec::new();
     loop {
         // A node whose removal was in progress may stop meanwhile.
         for node in nodes {
             reports.extend(node.report().await);
         }
+        if let Some(refusal) = reports.iter().find_map(|report| report.clock_refusal.clone()) {
+            return Err(Error::Config(refusal));
+        }
         if reports.iter().all(|report| report.is_ready && report.connected_count + 1 >= reports.len()) {
-            return reports;
+            return Ok(reports);
         }
         reports.clear();
         sleep(POLL_PERIOD).await;
@@ -278,7 +291,7 @@ async fn announce(
     gateway: &mut Option<crate::gateway::Running>,
 ) -> Result<(), Error> {
     let dir = &args.dir;
-    let reports = wait_until_ready(nodes).await;
+    let reports = wait_until_ready(nodes).await?;
     let Some(first) = reports.first() else { return Ok(()) };
     logging::expect_link_failures(false);
     if args.hardened.hardened {

@@ -33,6 +33,9 @@ pub(crate) struct Args {
     /// Make the role admin a superuser with the password in `[auth] superuser_password_file`, after a lost password.
     #[arg(long)]
     pub reset_admin_password: bool,
+    /// Confirm that the system clock is right, after a downtime or a jump beyond `[limits] clock_jump_max`. Rows expire by it.
+    #[arg(long, env = "ACCORDD_ACCEPT_CLOCK")]
+    pub accept_clock: bool,
     /// If the peers refuse an empty data directory, or a rebuild was interrupted, rebuild the node and then serve. Do
     /// not use it where a disk may fail to be mounted.
     #[arg(long)]
@@ -62,6 +65,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let id = config.choose_node(args.node)?;
     node::logging::set_level(config.node.log_level);
     config.auth.resets_admin = args.reset_admin_password;
+    config.limits.accepts_clock = args.accept_clock;
     if args.rebuild_if_lost && !lost::rebuild(&args.config, id, &config.paths_of(id).data_dir)? {
         return Ok(OK);
     }

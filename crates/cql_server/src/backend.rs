@@ -337,6 +337,16 @@ pub trait Backend: 'static {
         false
     }
 
+    /// Why the node runs no statement on tables: its clock is far ahead, and no operator has accepted it.
+    fn clock_refusal(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether writes with USING TIMESTAMP are refused, because the cluster has given write times that lie in the future.
+    fn refuses_timestamps(&self) -> bool {
+        false
+    }
+
     /// The time for `now()` and traces, in microseconds since 1970.
     fn now_us(&self) -> u64 {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();

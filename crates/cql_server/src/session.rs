@@ -415,8 +415,7 @@ impl Session {
         kind: TxnKind,
         bytes: usize,
     ) -> Result<Reply, Error> {
-        let is_behind = self.server.backend().is_time_behind();
-        let warning = if is_behind { old_time::check(statement, reply_options, kind)? } else { None };
+        let warning = old_time::check(self.server.backend(), statement, reply_options, kind)?;
         let own = statement.weight();
         let bytes = if own >= HEAVY_STATEMENT_BYTES { bytes + own } else { bytes };
         let weight = Weight { bytes, returns_rows: statement.columns().is_some() };

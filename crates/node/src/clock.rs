@@ -67,6 +67,16 @@ impl Clock {
         self.steering.filter(|steering| steering.is_refusing())?.status().refusal()
     }
 
+    /// See [`ClockStatus::is_ahead`]. It is cheap enough for every request.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.steering.is_some_and(Steering::is_ahead)
+    }
+
+    /// See [`ClockStatus::start_refusal`]. It is cheap enough for every request.
+    pub(crate) fn start_refusal(&self) -> Option<String> {
+        self.steering.filter(|steering| steering.has_start_jump())?.status().start_refusal()
+    }
+
     /// See [`ClockStatus::objection`].
     pub(crate) fn objection(&self) -> Option<String> {
         self.status().objection()

@@ -325,6 +325,16 @@ const KEYS: &[Key] = &[
         "max_clock_skew",
         "Maximum lead of another node's clock; transactions with later timestamps are rejected",
     ),
+    key(
+        "limits",
+        "clock_jump_max",
+        "Longest downtime of the cluster, or forward jump of all clocks, that needs no --accept-clock",
+    ),
+    key(
+        "limits",
+        "allow_stale_timestamps",
+        "Run writes with USING TIMESTAMP while the cluster time is ahead, where they can lose silently",
+    ),
     key("limits", "pre_accept_timeout", "Age of a transaction after which replicas reject its PreAccept"),
     key(
         "limits",
@@ -408,6 +418,8 @@ const KEYS: &[Key] = &[
     key("timeouts", "progress_delay_max", "Maximum backoff between progress checks"),
     key("timeouts", "drain", "Time that a stopping node waits for transactions in flight"),
     key("auth", "enabled", "Require clients to log in, and check their permissions"),
+    key("auth", "allow_anonymous", "Without logins, start although the client port is not on loopback"),
+    key("auth", "ignore_roles", "Without logins, serve anyone although the cluster has roles"),
     optional(
         "auth",
         "superuser_password_file",

@@ -437,6 +437,12 @@ pub struct LimitsSection {
     #[serde(with = "duration")]
     pub max_clock_skew: Duration,
     #[serde(with = "duration")]
+    pub clock_jump_max: Duration,
+    /// Set by `--accept-clock`. It is not a key, because a key would accept any clock at every start.
+    #[serde(skip)]
+    pub accepts_clock: bool,
+    pub allow_stale_timestamps: bool,
+    #[serde(with = "duration")]
     pub pre_accept_timeout: Duration,
     #[serde(with = "duration")]
     pub outcome_retention: Duration,
@@ -460,6 +466,10 @@ impl Default for LimitsSection {
     fn default() -> Self {
         Self {
             max_clock_skew: Duration::from_secs(10),
+            // A long weekend.
+            clock_jump_max: Duration::from_secs(5 * 86_400),
+            accepts_clock: false,
+            allow_stale_timestamps: false,
             pre_accept_timeout: Duration::from_secs(10),
             outcome_retention: Duration::from_secs(600),
             under_way_max: 256,

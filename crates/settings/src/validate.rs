@@ -312,6 +312,9 @@ impl Config {
     fn check_limits(&self) -> Checked {
         let limits = &self.limits;
         nonzero("limits", "max_clock_skew", limits.max_clock_skew)?;
+        if limits.clock_jump_max < Duration::from_secs(60) {
+            return Err(Problem::new("limits", "clock_jump_max", "must be at least 1m".to_owned()));
+        }
         nonzero("limits", "pre_accept_timeout", limits.pre_accept_timeout)?;
         at_least_one("limits", "under_way_max", limits.under_way_max)?;
         at_least_one("limits", "in_flight_max", limits.in_flight_max)?;

@@ -148,6 +148,8 @@ impl SimNode {
                 node: self.id,
                 max_clock_skew: options.max_clock_skew(),
                 interval: PROBE_INTERVAL,
+                jump_max: Micros::from_secs(4 * 86_400),
+                accepts_clock: false,
             };
             let hooks = SimHooks::with_mutant(options.mutant);
             self.keeper = Some(Timekeeper::new(config, hooks, self.system(time), &self.clock, is_steered));

@@ -79,7 +79,7 @@ pub(super) async fn run(config: &Config, dir: &Path, scripts: &[PathBuf]) -> Res
     private.metrics.address.clear();
     let configs = config.cluster.nodes.iter().map(|entry| (NodeId(entry.id), private.clone()));
     let nodes = start_nodes(configs.collect()).await?;
-    wait_until_ready(&nodes).await;
+    wait_until_ready(&nodes).await?;
     let outcome = run_scripts(config, nodes[0].client_address(), scripts).await;
     NodeThread::stop_all(nodes)?;
     outcome?;

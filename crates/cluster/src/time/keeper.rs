@@ -12,6 +12,12 @@
 //!
 //! The node never starts below the time in its own journal, provided that the journal took its timestamps from the
 //! cluster time.
+//!
+//! Rows that expire by a wrong time do not return, and a node cannot tell a wrong clock from a long downtime. So system
+//! clocks that are more than [`Config::jump_max`] beyond the cluster time and all known journals count as no answer, until
+//! they are corrected or the operator accepts them. Each step to a system time passes that test, and every other step goes
+//! to a time that a node has already had. No clock can therefore move the cluster time or a confirmed calendar time further
+//! at once. The test never shuts out a node that was away while the others ran, because their journals count too.
 
 use super::offsets::offset_of;
 use super::{ClockStatus, Message, Offsets, Reading};
@@ -35,6 +41,9 @@ const JUMP_MIN: u64 = 1_000_000;
 const CALENDAR_HOLD: Micros = Micros::from_secs(60);
 const TIME_HOLD: Micros = Micros::from_secs(600);
 
+/// A lower time comes from no system clock: the journal of a new node starts in 1970.
+const REAL_TIME_MIN: Micros = Micros::from_secs(365 * 86_400);
+
 /// A reading counts for this many probe intervals.
 const READING_INTERVALS: u64 = 10;
 
@@ -55,6 +64,10 @@ pub struct Config {
     pub max_clock_skew: Micros,
     /// The time between probes. A starting node waits twice as long for the peers that do not answer.
     pub interval: Micros,
+    /// The furthest that the time follows the system clocks forward at once, also after a downtime.
+    pub jump_max: Micros,
+    /// Whether the operator has confirmed that the system clocks are right at this start, however far they are ahead.
+    pub accepts_clock: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,6 +154,8 @@ pub struct Timekeeper<H> {
     steady: Option<(i64, Micros)>,
     /// Since when this node's system clock has differed from the majority's.
     apart_since: Option<Micros>,
+    /// [`Config::accepts_clock`], until the time has first come close to the majority's system clocks.
+    accepts_clock: bool,
     status: ClockStatus,
 }
 
@@ -163,6 +178,7 @@ impl<H: Hooks> Timekeeper<H> {
             probe_count: 0,
             steady: None,
             apart_since: None,
+            accepts_clock: config.accepts_clock,
             status: ClockStatus { is_waiting: true, ..ClockStatus::default() },
         }
     }
@@ -209,19 +225,26 @@ impl<H: Hooks> Timekeeper<H> {
         }
         let survey = self.survey(system, clock, voters);
         let agreed = survey.agreed(self.config.max_clock_skew);
+        let is_far = survey.median().is_some_and(|median| self.far_jump(system, &survey, median).is_some());
+        let is_refused = is_far && !self.accepts_clock;
         if self.state != State::Confirmed {
-            self.set_first_time(system, clock, &survey, agreed);
+            self.set_first_time(system, clock, &survey, is_refused);
         }
         if self.is_set() {
             if let Some(floor) = survey.floor() {
                 self.step_to(system, clock, offset_of(floor, system.mono));
             }
-            if let Some(agreed) = agreed {
+            if let Some(agreed) = agreed.filter(|_| !is_refused) {
+                if is_far {
+                    self.step_to(system, clock, agreed);
+                    self.confirm(agreed);
+                }
+                self.accepts_clock = false;
                 self.approach(system, clock, agreed);
             }
         }
         self.ticked_at = system.mono;
-        self.update_status(system, clock, agreed);
+        self.update_status(system, clock, &survey);
         if system.mono < self.next_probe_at {
             return None;
         }
@@ -329,15 +352,26 @@ impl<H: Hooks> Timekeeper<H> {
         survey
     }
 
-    /// Takes the time from the system clocks, because no peer has offered a confirmed one.
-    fn set_first_time(&mut self, system: Now, clock: &NodeClock, survey: &Survey, agreed: Option<i64>) {
+    /// How far the system clock with `offset` is beyond this node's time and all known journals, if that exceeds the limit.
+    fn far_jump(&self, system: Now, survey: &Survey, offset: i64) -> Option<Micros> {
+        let latest = self.offsets.now(system).wall.max(Micros(survey.floors.first().copied().unwrap_or(0)));
+        let jump = Micros(system.mono.0.saturating_add_signed(offset).saturating_sub(latest.0));
+        let is_far = latest >= REAL_TIME_MIN && jump > self.config.jump_max;
+        (is_far && !self.hooks.mutant(Mutant::TimeFollowsJumps)).then_some(jump)
+    }
+
+    /// Takes the time from the system clocks, because no peer has offered a confirmed one. If they `are_refused`, the node
+    /// continues as it does without a majority.
+    fn set_first_time(&mut self, system: Now, clock: &NodeClock, survey: &Survey, are_refused: bool) {
         let first_probe_at = *self.first_probe_at.get_or_insert(system.mono);
         // A peer that has kept running knows better than the system clocks, which may all have jumped since.
         let has_waited = system.mono >= first_probe_at + Micros(2 * self.config.interval.0);
         if !has_waited && survey.systems.len() < survey.voter_count {
             return;
         }
-        match (agreed, survey.median()) {
+        let times =
+            if are_refused { (None, None) } else { (survey.agreed(self.config.max_clock_skew), survey.median()) };
+        match times {
             (Some(agreed), _) => {
                 self.step_to(system, clock, agreed);
                 self.confirm(agreed);
@@ -392,8 +426,9 @@ impl<H: Hooks> Timekeeper<H> {
         }
     }
 
-    fn update_status(&mut self, system: Now, clock: &NodeClock, agreed: Option<i64>) {
+    fn update_status(&mut self, system: Now, clock: &NodeClock, survey: &Survey) {
         let skew = self.config.max_clock_skew;
+        let agreed = survey.agreed(skew);
         let own = offset_of(system.wall.0, system.mono);
         let system_lead = agreed.map(|agreed| own - agreed).filter(|lead| lead.unsigned_abs() > JUMP_MIN);
         self.apart_since = system_lead.map(|_| self.apart_since.unwrap_or(system.mono));
@@ -402,7 +437,16 @@ impl<H: Hooks> Timekeeper<H> {
         let system_lead = system_lead.filter(|_| is_lasting);
         let cluster_lead = self.offsets.time.zip(agreed).map(|(time, agreed)| time - agreed);
         let journal_lead = Micros(floor_of(clock)) - self.offsets.now(system).wall;
+        let refused_jump = |offset| self.far_jump(system, survey, offset).filter(|_| !self.accepts_clock);
+        // Until the time is confirmed, quorum tables use this node's own system clock.
+        let is_unconfirmed = !matches!(self.state, State::Waiting | State::Confirmed);
+        let start_jump = refused_jump(survey.median().map_or(own, |median| median.max(own)));
+        // Without a majority, the calendar time is the last that is known of its clocks.
+        let lead = self.offsets.time.zip(agreed.or(self.offsets.calendar)).map(|(time, real)| time - real);
         self.status = ClockStatus {
+            start_jump: start_jump.filter(|_| is_unconfirmed),
+            ignores_jump: self.is_confirmed() && agreed.and_then(refused_jump).is_some(),
+            is_ahead: self.is_set() && lead.is_some_and(|lead| lead > skew.0.cast_signed()),
             is_waiting: self.state == State::Waiting,
             is_behind: self.state == State::Alone,
             system_lead,

@@ -13,6 +13,8 @@
 //! | step forward to a journal | at a start, if the journal took its timestamps from the cluster time |
 //! | step forward to a peer's journal | without a majority, if the system clock has passed it |
 //!
+//! No step to a system time exceeds [`Config::jump_max`], unless the operator accepts it.
+//!
 //! It never steps back, because replicas refuse ids from below the timestamps in their journals. So nodes that can talk
 //! to each other agree within a round trip, whatever their system clocks show, and one wrong system clock moves
 //! nothing. The monotonic clocks are trusted not to leap forward.

@@ -2,6 +2,8 @@
 
 use protocol::Micros;
 
+const ACCEPT: &str = "restart one node with --accept-clock";
+
 /// The problems of a node's clocks. A lead is in microseconds, and negative for a clock that is behind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ClockStatus {
@@ -17,6 +19,12 @@ pub struct ClockStatus {
     pub cluster_lead: Option<i64>,
     /// How far its logical clock is ahead of the cluster time, if so far that its peers refuse its transactions.
     pub journal_lead: Option<Micros>,
+    /// The node has no confirmed time, and a system clock that it would take one from is this far beyond all journals.
+    pub start_jump: Option<Micros>,
+    /// The majority's system clocks have jumped too far for the running cluster to follow.
+    pub ignores_jump: bool,
+    /// The cluster time is more than `max_clock_skew` ahead of the real time, and so are the write times that it gives.
+    pub is_ahead: bool,
 }
 
 impl ClockStatus {
@@ -30,12 +38,24 @@ impl ClockStatus {
         ))
     }
 
+    /// Why the node runs no statement on tables.
+    pub fn start_refusal(&self) -> Option<String> {
+        let hours = self.start_jump?.0 / 3_600_000_000;
+        Some(format!(
+            "the system clock is {} days and {} hours past the cluster's last activity, which exceeds [limits] \
+             clock_jump_max; rows would expire by that time for good; if the clock is wrong, correct it; if it is right, \
+             {ACCEPT}",
+            hours / 24,
+            hours % 24
+        ))
+    }
+
     /// Why the node is not ready.
     pub fn objection(&self) -> Option<String> {
         if self.is_waiting {
             return Some("this node has just started and is asking its peers for the time".to_owned());
         }
-        if let Some(refusal) = self.refusal() {
+        if let Some(refusal) = self.refusal().or_else(|| self.start_refusal()) {
             return Some(refusal);
         }
         self.system_problem().filter(|_| self.is_outvoted)
@@ -51,7 +71,9 @@ impl ClockStatus {
             return Some(problem);
         }
         let lead = self.cluster_lead?;
-        let outlook = if lead < 0 {
+        let outlook = if self.ignores_jump {
+            &format!("{ACCEPT}, because that exceeds [limits] clock_jump_max")
+        } else if lead < 0 {
             "it follows them once they have been steady for ten minutes"
         } else {
             "it runs 5 % slower until they meet"

@@ -7,6 +7,17 @@ const SECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400 * SECOND;
 const START: i64 = 20_000 * DAY;
 const TICK: i64 = 50_000;
+const MONTH: i64 = 30 * DAY;
+
+fn config(index: usize) -> Config {
+    Config {
+        node: NodeId(index as u32 + 1),
+        max_clock_skew: Micros::from_secs(10),
+        interval: Micros::from_millis(500),
+        jump_max: Micros::from_secs(4 * 86_400),
+        accepts_clock: false,
+    }
+}
 
 struct Node {
     keeper: Timekeeper<NoHooks>,
@@ -22,9 +33,8 @@ struct Node {
 
 impl Node {
     fn start(index: usize, elapsed: i64, error: i64, reserved: Hlc, is_steered: bool) -> Self {
-        let node = NodeId(index as u32 + 1);
-        let config = Config { node, max_clock_skew: Micros::from_secs(10), interval: Micros::from_millis(500) };
-        let clock = NodeClock::new(node, Epoch(1), reserved);
+        let config = config(index);
+        let clock = NodeClock::new(config.node, Epoch(1), reserved);
         let keeper = Timekeeper::new(config, NoHooks, Now::default(), &clock, is_steered);
         Self { keeper, clock, error, reserved, is_steered, started_at: elapsed, is_up: true }
     }
@@ -58,6 +68,25 @@ impl Nodes {
     fn restart(&mut self, index: usize) {
         let old = &self.nodes[index];
         self.nodes[index] = Node::start(index, self.elapsed, old.error, old.reserved, old.is_steered);
+    }
+
+    fn restart_all(&mut self) {
+        for index in 0..self.nodes.len() {
+            self.restart(index);
+        }
+    }
+
+    fn restart_accepting(&mut self, index: usize) {
+        self.restart(index);
+        let node = &mut self.nodes[index];
+        let config = Config { accepts_clock: true, ..config(index) };
+        node.keeper = Timekeeper::new(config, NoHooks, Now::default(), &node.clock, node.is_steered);
+    }
+
+    fn assert_time_is_right(&self) {
+        assert!(self.times().iter().all(|lead| (-5..=0).contains(lead)), "{:?}", self.times());
+        assert!(self.horizons().iter().all(|lead| *lead <= 0), "{:?}", self.horizons());
+        self.assert_no_journal_is_ahead();
     }
 
     fn shift_all(&mut self, error: i64) {
@@ -359,4 +388,98 @@ fn a_late_reply_sets_back_the_calendar_of_a_starting_node_only_if_its_clock_is_w
         nodes.deliver(1, 0, reply);
         assert_eq!(nodes.calendars(), [expected, 0, 0]);
     }
+}
+
+#[test]
+fn a_start_a_month_ahead_moves_no_time_and_ends_when_the_clocks_are_corrected() {
+    for count in [1, 3] {
+        let mut nodes = Nodes::running(count);
+        nodes.shift_all(MONTH);
+        nodes.restart_all();
+        nodes.run(700);
+        nodes.assert_time_is_right();
+        assert_eq!(nodes.ready(), vec![false; count]);
+        assert!(nodes.nodes[0].keeper.status().start_refusal().is_some_and(|why| why.contains("30 days")));
+        nodes.shift_all(0);
+        nodes.run(2);
+        assert_eq!((nodes.times(), nodes.calendars()), (vec![0; count], vec![0; count]));
+        assert_eq!(nodes.ready(), vec![true; count]);
+    }
+}
+
+#[test]
+fn a_node_that_starts_a_month_ahead_runs_no_statement_until_a_majority_agrees() {
+    let mut nodes = Nodes::running(3);
+    nodes.nodes[0].error = MONTH;
+    for node in &mut nodes.nodes {
+        node.is_up = false;
+    }
+    for (index, is_refused) in [true, true, false].into_iter().enumerate() {
+        nodes.restart(index);
+        nodes.run(2);
+        nodes.assert_time_is_right();
+        assert_eq!(nodes.nodes[0].keeper.status().start_refusal().is_some(), is_refused);
+    }
+    assert_eq!(nodes.calendars(), [0; 3]);
+}
+
+#[test]
+fn a_weekend_needs_no_operator_and_one_node_accepts_a_month_for_all() {
+    for (downtime, needs_operator) in [(3 * DAY, false), (MONTH, true)] {
+        let mut nodes = Nodes::running(3);
+        nodes.elapsed += downtime;
+        nodes.restart_all();
+        nodes.run(2);
+        assert_eq!(nodes.ready(), [!needs_operator; 3]);
+        if needs_operator {
+            nodes.restart_accepting(1);
+            nodes.run(2);
+        }
+        assert_eq!((nodes.times(), nodes.calendars(), nodes.ready()), (vec![0; 3], vec![0; 3], vec![true; 3]));
+    }
+}
+
+#[test]
+fn a_node_that_was_away_for_a_month_needs_no_operator() {
+    let mut nodes = Nodes::running(3);
+    nodes.nodes[0].reserved = Hlc((START - MONTH) as u64);
+    nodes.nodes[2].is_up = false;
+    nodes.restart(0);
+    nodes.restart(1);
+    nodes.run(3);
+    assert_eq!((nodes.times(), nodes.ready()), (vec![0; 2], vec![true; 2]));
+}
+
+#[test]
+fn a_running_cluster_follows_a_jump_of_a_month_only_once_for_each_acceptance() {
+    let mut nodes = Nodes::running(3);
+    for jumps in 1..=2 {
+        let before = nodes.times();
+        nodes.shift_all(jumps * MONTH);
+        nodes.run(700);
+        assert_eq!((&nodes.times(), &nodes.calendars(), nodes.ready()), (&before, &before, vec![true; 3]));
+        assert!(nodes.nodes[0].keeper.status().warning().is_some_and(|why| why.contains("--accept-clock")));
+        nodes.restart_accepting(0);
+        nodes.run(70);
+        let after = vec![jumps * MONTH / SECOND; 3];
+        assert_eq!((&nodes.times(), &nodes.calendars()), (&after, &after));
+    }
+}
+
+#[test]
+fn a_time_that_has_followed_a_wrong_clock_is_ahead_from_the_correction_on() {
+    let mut nodes = Nodes::running(3);
+    nodes.shift_all(DAY);
+    nodes.restart_all();
+    nodes.run(2);
+    assert!(!nodes.nodes[0].keeper.status().is_ahead);
+    nodes.shift_all(0);
+    nodes.run(2);
+    assert!(nodes.nodes.iter().all(|node| node.keeper.status().is_ahead));
+    nodes.run(70);
+    for node in &mut nodes.nodes[1..] {
+        node.is_up = false;
+    }
+    nodes.run(10);
+    assert!(nodes.nodes[0].keeper.status().is_ahead, "also without a majority");
 }

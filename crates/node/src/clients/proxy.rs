@@ -201,6 +201,14 @@ impl Backend for NodeProxy {
         self.view.time.is_behind()
     }
 
+    fn clock_refusal(&self) -> Option<String> {
+        self.view.time.start_refusal()
+    }
+
+    fn refuses_timestamps(&self) -> bool {
+        self.view.time.is_ahead() && !self.view.config.limits.allow_stale_timestamps
+    }
+
     fn now_us(&self) -> u64 {
         self.view.time.calendar().wall.0
     }

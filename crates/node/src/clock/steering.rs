@@ -1,9 +1,10 @@
 //! Runs a node's [`Timekeeper`], and publishes its offsets to all threads.
 
-use super::Clock;
+use super::{Clock, micros};
 use crate::lock::lock;
 use cluster::time::{ClockStatus, Config, Message, Offsets, Timekeeper};
 use protocol::{Micros, NoHooks, NodeClock, NodeId, Now};
+use settings::LimitsSection;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use tracing::debug;
@@ -23,6 +24,8 @@ pub(super) struct Steering {
     calendar: AtomicI64,
     is_refusing: AtomicBool,
     is_behind: AtomicBool,
+    is_ahead: AtomicBool,
+    has_start_jump: AtomicBool,
 }
 
 impl Default for Steering {
@@ -33,6 +36,8 @@ impl Default for Steering {
             calendar: AtomicI64::new(NO_OFFSET),
             is_refusing: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
+            is_ahead: AtomicBool::new(false),
+            has_start_jump: AtomicBool::new(false),
         }
     }
 }
@@ -51,6 +56,14 @@ impl Steering {
         self.is_behind.load(Ordering::Relaxed)
     }
 
+    pub(super) fn is_ahead(&self) -> bool {
+        self.is_ahead.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_start_jump(&self) -> bool {
+        self.has_start_jump.load(Ordering::Relaxed)
+    }
+
     pub(super) fn status(&self) -> ClockStatus {
         lock(&self.keeper).as_ref().map(|(keeper, _)| keeper.status()).unwrap_or_default()
     }
@@ -60,14 +73,22 @@ impl Steering {
         self.time.store(time.unwrap_or(NO_OFFSET), Ordering::Relaxed);
         self.calendar.store(calendar.unwrap_or(NO_OFFSET), Ordering::Relaxed);
         self.is_behind.store(keeper.status().is_behind, Ordering::Relaxed);
+        self.is_ahead.store(keeper.status().is_ahead, Ordering::Relaxed);
+        self.has_start_jump.store(keeper.status().start_jump.is_some(), Ordering::Relaxed);
         self.is_refusing.store(keeper.status().journal_lead.is_some(), Ordering::Relaxed);
     }
 }
 
 impl Clock {
     /// Holds the node's replayed logical `clock`. If this clock is steered, the timekeeper's ticks release it.
-    pub(crate) fn steer(&self, clock: &Arc<NodeClock>, max_clock_skew: Micros, is_steered: bool) {
-        let config = Config { node: clock.node(), max_clock_skew, interval: PROBE_INTERVAL };
+    pub(crate) fn steer(&self, clock: &Arc<NodeClock>, limits: &LimitsSection, is_steered: bool) {
+        let config = Config {
+            node: clock.node(),
+            max_clock_skew: micros(limits.max_clock_skew),
+            interval: PROBE_INTERVAL,
+            jump_max: micros(limits.clock_jump_max),
+            accepts_clock: limits.accepts_clock,
+        };
         let keeper = Timekeeper::new(config, NoHooks, self.system(), clock, is_steered);
         if let Some(steering) = self.steering {
             steering.publish(&keeper);

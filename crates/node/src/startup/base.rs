@@ -130,7 +130,7 @@ impl NodeBase {
             NodeClock::new(id, Epoch(1), resume_at).per_worker(workers.into()).into_iter().map(Arc::new),
         );
         let clock = &clocks[0];
-        time.steer(clock, config.max_clock_skew(), is_steered);
+        time.steer(clock, &config.limits, is_steered);
         // Without the record, DDL statements only wait for more shards.
         let drops = files.drops().inspect_err(|_| warn!("cannot read the file metadata/drops, and will replace it"));
         let drops = drops.ok().flatten().unwrap_or_default();

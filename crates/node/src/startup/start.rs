@@ -198,6 +198,11 @@ impl Node {
         self.services.observer.sources.not_ready().is_none() && version == self.services.admission.supported_version()
     }
 
+    /// Why the node waits for the operator to correct or accept its clock.
+    pub fn clock_refusal(&self) -> Option<String> {
+        self.services.view.time.start_refusal()
+    }
+
     /// Passes the result of a reload to all parts of the node.
     pub fn reconfigure(&self, config: &Arc<Config>) {
         let NodeServices { view, worker, topology, quorum, admission, .. } = &*self.services;

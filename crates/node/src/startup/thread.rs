@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 
 /// A status snapshot of a node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeReport {
     /// The address of the client port.
     pub client_address: SocketAddr,
@@ -16,6 +16,8 @@ pub struct NodeReport {
     pub metrics_address: Option<SocketAddr>,
     /// Whether the node serves all statements.
     pub is_ready: bool,
+    /// See [`Node::clock_refusal`].
+    pub clock_refusal: Option<String>,
     /// Number of connected peers.
     pub connected_count: usize,
     /// The node's transaction counters.
@@ -133,6 +135,7 @@ async fn live(
                     client_address: node.client_address(),
                     metrics_address: node.metrics_address(),
                     is_ready: node.is_ready(),
+                    clock_refusal: node.clock_refusal(),
                     connected_count: node.connected_count(),
                     figures: node.figures(),
                 };

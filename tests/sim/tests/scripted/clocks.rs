@@ -165,6 +165,25 @@ pub(crate) fn jump_of_all_clocks_enters_no_journal() {
     }
 }
 
+#[test]
+pub(crate) fn start_of_all_nodes_a_month_ahead_enters_no_journal() {
+    let mut script = Script::keeping_time(setting());
+    // A script begins in 1970, where a journal counts as new. The first restart leaves that year.
+    let present = 1000 * DAY;
+    for jump in [present, 30 * DAY, -30 * DAY] {
+        for node in 1..=3 {
+            script.kill(node);
+            script.shift_clock(node, jump);
+        }
+        for node in 1..=3 {
+            script.start(node);
+        }
+        script.run_for(3000);
+        write_through(&mut script, 1);
+        assert!((1..=3).all(|node| script.clock_lead(node).abs_diff(present as u64) < 10_000));
+    }
+}
+
 /// All nodes restart while their clocks are a day ahead, and so take that for the time. Then the clocks are corrected.
 #[test]
 pub(crate) fn purge_horizon_of_wrong_clocks_spares_later_writes() {
