@@ -8,7 +8,7 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 74] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 75] = [
     (late_bundle_has_no_effect_after_the_withdrawal, Mutant::WithdrawalClosesNothing),
     (replica_that_missed_the_bundle_does_not_end_the_search, Mutant::WithdrawsFromOneReplica),
     (copies_of_a_request_run_once, Mutant::DelegateRunsCopies),
@@ -57,6 +57,7 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 74] = [
     (promise_to_a_fast_clock_is_outbid, Mutant::BallotBoundByClock),
     (invalidated_id_from_tomorrow_is_no_barrier_to_a_move, Mutant::InvalidatedIdsAwaited),
     (jump_of_all_clocks_enters_no_journal, Mutant::TimeFollowsJumps),
+    (start_of_all_nodes_a_month_ahead_enters_no_journal, Mutant::TimeFollowsJumps),
     (purge_horizon_of_wrong_clocks_spares_later_writes, Mutant::HorizonNeverFalls),
     (recovery_follows_the_accepted_ballot, Mutant::LowestAcceptedBallot),
     (recovery_keeps_the_union_of_dependencies, Mutant::SlowProposesFirst),
