@@ -15,7 +15,7 @@ from .load import COLD_KEYS, HOT_KEYS, Request
 from .subject import NODES, Subject
 
 # The cold rows exceed the memory for rows, so that reads reach the disk.
-SETTINGS = '[rows]\nmemory_max = "16MiB"\n[metrics]\naddress = "0.0.0.0"'
+SETTINGS = '[rows]\nmemory_max = "16MiB"\n[metrics]\naddress = "0.0.0.0"\n[auth]\nallow_anonymous = true'
 ROW_BYTES = 1000
 ROWS_PER_BATCH = 100
 # The driver sends unprepared statements to each node in turn.

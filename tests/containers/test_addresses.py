@@ -10,7 +10,10 @@ from .clients import Rows, connect, endpoints
 from .network import Host, Network, isolated
 
 NODES = (1, 2, 3)
-LISTEN = '[metrics]\naddress = "0.0.0.0"\n[client_port]\nlisten = "0.0.0.0:9042"\n[peer_port]\nlisten = "0.0.0.0:7000"'
+LISTEN = (
+    '[auth]\nallow_anonymous = true\n[metrics]\naddress = "0.0.0.0"\n'
+    '[client_port]\nlisten = "0.0.0.0:9042"\n[peer_port]\nlisten = "0.0.0.0:7000"'
+)
 
 
 class NamedNodes(Cluster):

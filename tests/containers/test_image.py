@@ -52,11 +52,15 @@ class ImageTest(OperationsTest):
         self.assertEqual(self.box.run("-c", top_up, program=sys.executable), "before: 40\nbefore: 40\nnow: 90\n")
 
     @isolated
-    def test_the_image_serves_the_tutorial_without_configuration(self) -> None:
+    def test_the_image_serves_the_tutorial_once_anonymous_clients_are_allowed(self) -> None:
         network = Network(self.box)
         image = Image(self.box)
         [data] = [image.volume("data", target) for target in image.config["Volumes"]]
-        node = Container(image, network, "db", [data], {})
+        refused = Container(image, network, "open", [data], {}).start()
+        self.assertEqual(refused.process.wait(self.box.timeout), 2)
+        self.assertIn("ACCORDD_ADMIN_PASSWORD", self.box.read(refused.log))
+        anonymous = {"ACCORDD_ALLOW_ANONYMOUS": "true"}
+        node = Container(image, network, "db", [data], anonymous)
         self.assertEqual(node.check_health(), 1)
         node.start().await_health()
         self.assertRegex(Path(f"/proc/{node.pid}/status").read_text(), r"(?s)Uid:\t9042\t9042.*CapEff:\t0+\n")
@@ -68,7 +72,7 @@ class ImageTest(OperationsTest):
         self.assertIn("INSERT INTO", get(10042, "/console/cluster/statements", host=node.host.address)[1])
         self.assertEqual(node.stop(), 0)
 
-        node = Container(image, network, "other", [data], {"ACCORDD_ADVERTISE": f"{HOST}:19042"})
+        node = Container(image, network, "other", [data], anonymous | {"ACCORDD_ADVERTISE": f"{HOST}:19042"})
         node.start().await_health()
         network.publish(19042, "other", 9042)
         session = connect(self.box, HOST, port=19042)

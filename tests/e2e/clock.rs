@@ -220,11 +220,11 @@ async fn a_clock_that_was_a_month_ahead_purges_no_later_write() {
         assert_eq!(select(&connection, "v", "q", id).await, Some(id));
     }
 
-    // A single node that starts on the wrong clock has nothing to compare it with, and stores its horizon.
+    // A node whose operator accepts the wrong clock stores its horizon.
     for shift in [30.0 * DAY as f64, 0.0] {
         processes.kill(0);
         clock.set(shift);
-        processes.start(0);
+        processes.start_with_flags(0, &["--accept-clock"]);
         wait_ready(&processes, &[0]).await;
         run(&processes.connect(0).await, &insert(3 + i64::from(shift == 0.0))).await;
         wait_purged(&processes).await;
@@ -233,6 +233,82 @@ async fn a_clock_that_was_a_month_ahead_purges_no_later_write() {
     processes.start(0);
     wait_ready(&processes, &[0]).await;
     assert_eq!(select(&processes.connect(0).await, "v", "q", 4).await, Some(4));
+}
+
+async fn error_of(processes: &Processes, index: usize, text: &str) -> String {
+    let answer = processes.connect(index).await.query(text, &[], &RequestOptions::default()).await;
+    answer.expect_err(text).to_string()
+}
+
+fn timed_update(table: &str) -> String {
+    format!("UPDATE k.{table} USING TIMESTAMP {} SET v = 2 WHERE id = 1", from_now(5))
+}
+
+#[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
+async fn a_start_a_month_ahead_loses_no_row_on_one_node_or_on_all() {
+    for (count, wrong) in [(1, 1), (3, 1), (3, 3)] {
+        let mut processes = Processes::prepare_with("clock-month", count, |_| {});
+        let clocks = shifted_clocks(&mut processes);
+        let all = Vec::from_iter(0..count);
+        processes.start_all().await;
+        create_tables(&processes).await;
+        let insert = |table, id| format!("INSERT INTO k.{table} (id, v) VALUES ({id}, 1) USING TTL {}", 7 * DAY);
+        for table in ["t", "q"] {
+            run(&processes.connect(0).await, &insert(table, 1)).await;
+        }
+        processes.terminate();
+        for (index, clock) in clocks.iter().enumerate().take(wrong) {
+            clock.set(30.0 * DAY as f64);
+            processes.start(index);
+        }
+        for index in 0..wrong {
+            wait_not_ready(&processes, index, "--accept-clock").await;
+        }
+        assert!(error_of(&processes, 0, &insert("q", 1)).await.contains("--accept-clock"));
+
+        for index in wrong..count {
+            processes.start(index);
+        }
+        wait_ready(&processes, &all[wrong..]).await;
+        for clock in &clocks {
+            clock.set(0.0);
+        }
+        wait_ready(&processes, &all).await;
+        let connection = processes.connect(0).await;
+        for table in ["t", "q"] {
+            assert_eq!(select(&connection, "v", table, 1).await, Some(1));
+            run(&connection, &timed_update(table)).await;
+            assert_eq!(select(&connection, "v", table, 1).await, Some(2));
+        }
+        assert_eq!(write_lead(&processes, 0, 2).await, 0);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Linux with glibc and a C compiler"]
+async fn a_write_with_a_timestamp_is_refused_after_a_jump_that_passed_for_a_weekend() {
+    let mut processes = Processes::prepare_with("clock-weekend", 1, |_| {});
+    let clock = ShiftedClock::of(&mut processes, 0);
+    processes.start_all().await;
+    create_tables(&processes).await;
+    for shift in [3 * DAY, 0] {
+        processes.kill(0);
+        clock.set(shift as f64);
+        processes.start(0);
+        wait_ready(&processes, &[0]).await;
+        run(&processes.connect(0).await, "INSERT INTO k.t (id, v) VALUES (1, 1)").await;
+    }
+    for table in ["t", "q"] {
+        assert!(error_of(&processes, 0, &timed_update(table)).await.contains("time is ahead"));
+    }
+    assert_eq!(write_lead(&processes, 0, 2).await, 72);
+
+    processes.kill(0);
+    processes.configure(0, |config| config.limits.allow_stale_timestamps = true);
+    processes.start(0);
+    wait_ready(&processes, &[0]).await;
+    run(&processes.connect(0).await, &timed_update("t")).await;
 }
 
 #[tokio::test]

@@ -64,6 +64,7 @@ class AccessTest(OperationsTest):
         nodes = Nodes(self.box, "two", 2)
         (self.box.dir / "two/password").write_text("open sesame")
         (self.box.dir / "two/2.toml").write_text(f"{self.box.read('two/2.toml')}{LOGINS}")
+        (self.box.dir / "two/1.toml").write_text(f"{self.box.read('two/1.toml')}[auth]\nignore_roles = true")
         nodes.start()
         for page in PAGES:
             path = f"/console/cluster/{page}"

@@ -136,6 +136,15 @@ python_tests! { commands = "tests.operations.test_commands.CommandTest":
     a_second_administrator_says_that_it_waits_for_the_first,
 }
 
+python_tests! { access = "tests.operations.test_access.DefaultsTest":
+    a_new_node_without_logins_serves_no_client_even_without_a_quorum,
+    the_first_role_closes_the_running_nodes_unless_they_ignore_roles,
+    roles_are_restored_only_into_a_cluster_with_logins,
+    a_port_on_a_network_needs_logins_or_an_opt_out_and_the_console_stays_local,
+    data_backups_and_exports_are_closed_to_other_users,
+    dev_starts_after_a_holiday_and_asks_after_a_month,
+}
+
 python_tests! { console_access = "tests.operations.test_console.AccessTest":
     with_logins_only_a_superuser_gets_in_and_the_metrics_stay_open,
     without_logins_a_foreign_domain_is_refused,
