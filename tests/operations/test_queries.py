@@ -1,8 +1,10 @@
 """EXPLAIN, and the queries whose replicas do some of the coordinator's work."""
 
 import csv
+import heapq
 import itertools
 import math
+from array import array
 from collections.abc import Callable
 from operator import itemgetter
 from random import Random
@@ -239,3 +241,43 @@ class VectorTest(DriverTest):
             if not is_restarted:
                 self.restart()
                 check()
+
+    def test_a_search_finds_the_nearest_rows_at_any_scale_and_distance_from_the_origin(self) -> None:
+        rng = Random(1)
+        # The centre of the vectors, and how far each element strays from it. The first are latitudes and longitudes.
+        clouds: list[tuple[list[float], float]] = [
+            ([48, 11], 5),
+            ([0, 0, 0], 1e6),
+            ([1e4, -1e4] * 4, 1),
+            ([1e-20, 0], 1e-20),
+            ([1e15] * 3, 1e14),
+        ]
+        columns = {f"{name}_{n}": (name, n) for name in SIMILARITIES for n in range(len(clouds))}
+        types = (f"{column} vector<float, {len(clouds[n][0])}>" for column, (_, n) in columns.items())
+        self.create(f"p int PRIMARY KEY, {', '.join(types)}")
+        for table, (column, (name, _)) in itertools.product(MODES, columns.items()):
+            options = f"{{'similarity_function': '{name}'}}"
+            self.session.execute(f"CREATE INDEX ON k.{table} ({column}) USING 'sai' WITH OPTIONS = {options}")
+        rows: dict[int, list[list[float]]] = {}
+
+        def write(keys: range) -> None:
+            for key in keys:
+                rows[key] = [
+                    array("f", (x + rng.uniform(-spread, spread) for x in centre)).tolist() for centre, spread in clouds
+                ]
+            insert = f"INSERT INTO k.{{}} (p, {', '.join(columns)}) VALUES (?{', ?' * len(columns)})"
+            self.load(insert, [(key, *(rows[key][n] for _, n in columns.values())) for key in keys])
+
+        def check() -> None:
+            for table, (column, (name, n)) in itertools.product(MODES, columns.items()):
+                search = self.session.prepare(f"SELECT p FROM k.{table} ORDER BY {column} ANN OF ? LIMIT 3")
+                for query in (row[n] for row in rng.sample(list(rows.values()), 3)):
+                    scores = {key: SIMILARITIES[name](row[n], query) for key, row in rows.items()}
+                    found = [p for (p,) in self.session.execute(search, [query])]
+                    self.assertEqual(found, heapq.nlargest(3, scores, scores.__getitem__), f"{table}.{column}")
+
+        write(range(600))
+        self.restart()
+        check()
+        write(range(550, 650))
+        check()

@@ -78,12 +78,13 @@ impl Similarity {
         }
     }
 
-    /// The score of two vectors with this [rank](Self::rank), apart from rounding. It never falls as the rank rises.
+    /// The score of two vectors with this [rank](Self::rank), apart from rounding. It never falls as the rank rises,
+    /// also beyond the ranks that vectors can have, because a search compares the score of a [bound](Self::rank_max).
     pub fn score_of_rank(self, rank: f64) -> f32 {
         let score = match self {
             Self::Cosine => 1.0 + rank / 4.0,
             Self::DotProduct => (1.0 + rank) / 2.0,
-            Self::Euclidean => 1.0 / (1.0 - rank),
+            Self::Euclidean => 1.0 / (1.0 - rank.min(0.0)),
         };
         score as f32
     }
@@ -127,5 +128,38 @@ impl Type {
     /// Whether this is `vector<float, N>`.
     pub fn is_float_vector(&self) -> bool {
         matches!(self.unfrozen(), Self::Vector(of, _) if **of == Self::Float)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    /// Two vectors that lie near one point, at any distance from the origin and from each other.
+    fn vectors() -> impl Strategy<Value = [Vec<u8>; 2]> {
+        let elements = prop::collection::vec([-1f32..1.0, -1f32..1.0, -1f32..1.0], 1..40);
+        (elements, -44..38, -44..38).prop_map(|(elements, offset, spread)| {
+            let place = |centre: f32, own: f32| centre * 10f32.powi(offset) + own * 10f32.powi(spread);
+            [1, 2].map(|side| elements.iter().flat_map(|of| place(of[0], of[side]).to_be_bytes()).collect())
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn no_rank_or_score_exceeds_that_of_its_bound([left, right] in vectors(), looseness in -9..3) {
+            let (product, left_square, right_square) = products(floats(&left).zip(floats(&right)));
+            let lengths = [left_square.sqrt(), right_square.sqrt()];
+            let product_max = product + lengths[0] * lengths[1] * 10f64.powi(looseness);
+            for similarity in [Similarity::Cosine, Similarity::DotProduct, Similarity::Euclidean] {
+                let rank = similarity.rank(&left, &right);
+                let bound = similarity.rank_max(product_max, lengths);
+                prop_assert_eq!(bound.is_none(), rank.is_nan());
+                if let Some(bound) = bound {
+                    prop_assert!(bound >= rank, "{:?}", similarity);
+                    prop_assert!(similarity.score_of_rank(bound) >= similarity.score_of_rank(rank), "{:?}", similarity);
+                }
+            }
+        }
     }
 }
