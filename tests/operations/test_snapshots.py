@@ -134,7 +134,6 @@ class SnapshotTest(SnapshotClients):
         refused: list[tuple[Any, str, str]] = [
             (session, "SELECT * FROM k.q USING SNAPSHOT", "k.q is a quorum table"),
             (session, "SELECT * FROM system.local USING SNAPSHOT", "system table"),
-            (session, "START TRANSACTION READ ONLY", "custom payload"),
             (snapshot, "SELECT * FROM k.q", "k.q is a quorum table"),
             (snapshot, "DELETE FROM k.t WHERE p = 5", "can only read"),
             (snapshot, "BEGIN TRANSACTION DELETE FROM k.t WHERE p = 5; COMMIT TRANSACTION", "can only read"),
@@ -144,6 +143,10 @@ class SnapshotTest(SnapshotClients):
         ]
         for reader, text, words in refused:
             self.assertRaisesRegex(InvalidRequest, words, reader.execute, text)
+        # The connection takes no writes between these two.
+        host = session.cluster.get_control_connection_host()
+        for text in ("START TRANSACTION READ ONLY", "ROLLBACK"):
+            self.assertRaisesRegex(InvalidRequest, "custom payload", session.execute, text, host=host)
         misplaced = "SELECT * FROM k.t USING SNAPSHOT LIMIT 1"
         self.assertRaisesRegex(SyntaxException, "must be the last clause", session.execute, misplaced)
         plain = paged("SELECT * FROM k.t")

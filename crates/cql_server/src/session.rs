@@ -2,6 +2,7 @@
 
 mod aside;
 mod explain;
+mod failed_start;
 mod feed;
 mod handshake;
 mod interactive;
@@ -104,6 +105,8 @@ pub(crate) struct Session {
     has_warned_of_speculation: Cell<bool>,
     /// When a block after EXPLAIN arrived without its end, so that its other statements may follow singly.
     split_explain: Option<Instant>,
+    /// Whether the client has failed to start a transaction, and has not ended it since.
+    has_failed_start: bool,
 }
 
 /// The worker leaves the binding of a larger plan to another thread.
@@ -123,8 +126,9 @@ const SCHEMA_IS_UNCONFIRMED: &str = "this node reaches no majority of the schema
 impl Session {
     pub(crate) fn new(server: Rc<Server>, outbox: Rc<Outbox>, address: SocketAddr, is_tls: bool) -> Self {
         let number = SESSIONS.fetch_add(1, Ordering::Relaxed);
+        let client = server.clients().add(number, address, is_tls);
         Self {
-            client: server.clients().add(number, address, is_tls),
+            client: Arc::clone(&client),
             server,
             outbox,
             number,
@@ -141,9 +145,10 @@ impl Session {
             role_load: OnceCell::new(),
             is_schema_current: false,
             is_schema_unconfirmed: false,
-            metadata: ClientMetadata::new(),
+            metadata: ClientMetadata::new(client),
             meter: Meter::default(),
             split_explain: None,
+            has_failed_start: false,
             has_warned_of_speculation: Cell::new(false),
         }
     }
@@ -300,6 +305,7 @@ impl Session {
             Some(statement) => statement,
             None => self
                 .text_statement(text, parameters.keyspace.or(self.keyspace.as_deref()), target)
+                .inspect_err(|_| self.note_malformed_start(text, parameters))
                 .map_err(|error| self.blame_schema(error, parameters, &schema))?,
         };
         let metadata = if parameters.skip_metadata { Metadata::Skipped } else { Metadata::Full };
@@ -362,6 +368,7 @@ impl Session {
         {
             return self.run_in_transaction(statement, state, values, parameters, reply_options);
         }
+        self.check_failed_start(statement, parameters)?;
         let echoing = |session: &Self| session.local_reply(statement, reply_options).echoing(parameters.transaction);
         match statement.plan() {
             Plan::Control(_) => Err(interactive::lacks_state()),

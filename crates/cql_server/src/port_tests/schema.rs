@@ -51,23 +51,29 @@ fn a_schema_change_is_detected_after_the_statement_was_evicted() {
 }
 
 #[test]
-fn a_write_is_unprepared_after_the_type_of_a_marker_changes() {
+fn a_write_is_refused_after_the_type_of_a_marker_changes_unless_its_driver_encodes_again() {
+    refuse_old_marker_types("DataStax Python Driver", 0x2200);
+    refuse_old_marker_types("github.com/gocql/gocql", UNPREPARED);
+}
+
+fn refuse_old_marker_types(driver: &str, code: i32) {
     with_port(PortConfig::default(), async |port| {
-        let mut client = Client::with_table(&port, 4).await;
+        Client::with_table(&port, 4).await;
+        let mut client = Client::started_with(&port, 4, &[("CQL_VERSION", "3.0.0"), ("DRIVER_NAME", driver)]).await;
         let text = "INSERT INTO k.t (a, c) VALUES (1, ?)";
         let insert = client.prepare(text).await.expect("prepare");
         let value = Some(&[1; 8][..]);
         assert_eq!(client.query("DROP TABLE k.t").await.kind(), 5);
         assert_eq!(client.execute(&insert, &[value]).await.error().0, 0x2200);
         assert_eq!(client.query("CREATE TABLE k.t (a int PRIMARY KEY, c double)").await.kind(), 5);
-        assert_eq!(client.execute(&insert, &[value]).await.error().0, UNPREPARED);
+        assert_eq!(client.execute(&insert, &[value]).await.error().0, code);
         let mut batch = vec![0, 0, 1, 1];
         batch.put_short_bytes(&insert.id);
         batch.put_u16(1);
         batch.put_bytes(value);
         batch.extend([0, 1, 0]);
         client.send(5, opcode::BATCH, &batch).await;
-        assert_eq!(client.receive().await.error().0, UNPREPARED);
+        assert_eq!(client.receive().await.error().0, code);
         client.prepare(text).await.expect("prepare");
         client.send(5, opcode::BATCH, &batch).await;
         assert_eq!(client.receive().await.kind(), 1);

@@ -35,7 +35,7 @@ const ID_BELONGS_TO_COMMIT: &str = "the request id is ignored: in an interactive
 /// next statements for a part of a transaction.
 pub(super) fn lacks_state() -> Error {
     Error::Invalid(format!(
-        "no transaction is open, so each statement commits by itself: an interactive transaction needs the \
+        "no transaction is open: an interactive transaction needs the \
          custom payload {TRANSACTION_KEY}, \
          which `accordd cql` and the helpers for drivers send; or send BEGIN TRANSACTION … COMMIT TRANSACTION as one statement"
     ))
