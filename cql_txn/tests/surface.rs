@@ -178,7 +178,13 @@ fn alter_and_truncate_take_effect() {
     let mut world = world();
     world.ok("INSERT INTO grid (p, q, w, z) VALUES (1, 1, 10, 5)");
     world.ok("ALTER TABLE grid DROP z");
-    world.ok("ALTER TABLE grid ADD (z text, a list<int>)");
+    for retyped in ["z float", "(a int, z text)", "IF NOT EXISTS z decimal"] {
+        let refusal = world.prepare(&format!("ALTER TABLE grid ADD {retyped}")).unwrap_err().message;
+        assert!(refusal.contains("previous type int; choose another name"), "{refusal}");
+    }
+    world.ok("ALTER TABLE grid ADD (z int, a frozen<list<int>>)");
+    world.ok("ALTER TABLE grid DROP a");
+    world.ok("ALTER TABLE grid ADD a list<int>");
     assert_eq!(world.rows_of("SELECT * FROM grid WHERE p = 1"), [["1", "1", "null", "10", "null"]]);
     world.ok("ALTER TABLE grid RENAME q TO r");
     assert_eq!(world.rows_of("SELECT r FROM grid WHERE p = 1"), [["1"]]);

@@ -18,6 +18,23 @@ pub struct DroppedColumn<'t> {
     pub ty: &'t str,
 }
 
+/// Whether each value of the type with the CQL name `old` keeps its meaning as one of the type `new`.
+fn is_same_encoding(old: &str, new: &str) -> bool {
+    let is_frozen =
+        |frozen: &str, other: &str| frozen.strip_prefix("frozen<").and_then(|of| of.strip_suffix('>')) == Some(other);
+    old == new
+        || is_frozen(old, new)
+        || is_frozen(new, old)
+        || matches!(
+            (old, new),
+            ("ascii", "text")
+                | ("ascii" | "text", "blob")
+                | ("timeuuid", "uuid")
+                | ("bigint", "timestamp")
+                | ("timestamp", "bigint")
+        )
+}
+
 impl Table {
     /// The ids of the table's dropped columns, in ascending order.
     pub fn dropped_ids(&self) -> Vec<u16> {
@@ -33,6 +50,26 @@ impl Table {
         let kind = if column.kind == ColumnKind::Static { "static" } else { "regular" };
         let value = format!("{micros} {kind} {}", column.ty.cql_name());
         self.options.insert(format!("{OPTION_PREFIX}{}", column.name), value);
+    }
+
+    /// Fails if `column` has the name of a dropped one whose values it would misread. Drivers go on encoding a bound value
+    /// for the type that they were told first, and a request does not say which that was.
+    ///
+    /// Only the coordinator checks this, because earlier releases have stored such statements.
+    pub(crate) fn check_added_again(&self, column: &Column) -> Result<(), String> {
+        let name = &column.name;
+        let Some(old) = self.dropped_columns().find(|old| old.name == name && self.column(name).is_none()) else {
+            return Ok(());
+        };
+        let new = column.ty.cql_name();
+        if is_same_encoding(old.ty, &new) {
+            return Ok(());
+        }
+        Err(format!(
+            "cannot add the dropped column {name} again with type {new}, because a running application would still send \
+             values of its previous type {}; choose another name",
+            old.ty
+        ))
     }
 
     /// The columns that were dropped at cluster version 3 or later, by name.

@@ -194,6 +194,11 @@ fn alter_table(
             let mut types = Resolver::new(schema, &keyspace);
             let added = columns.iter().map(|definition| column(definition, 0, &no_key, &mut types));
             let added: Vec<Column> = added.collect::<Result<_, _>>()?;
+            if let Some(table) = schema.table(&keyspace, &alter.table.name.text) {
+                for (column, given) in added.iter().zip(columns) {
+                    table.check_added_again(column).map_err(|why| Error::invalid(given.name.at, why))?;
+                }
+            }
             let checks = added.iter().zip(columns).map(|(column, given)| stored_text(column, &given.constraints));
             let checks: Vec<String> = checks.collect::<Result<_, _>>()?;
             if checks.iter().all(String::is_empty) {
