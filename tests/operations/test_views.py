@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from signal import SIGSTOP
 
-from cassandra import DriverException, InvalidRequest, Unauthorized
+from cassandra import DriverException, InvalidRequest, Unauthorized, WriteTimeout
 from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Cluster, NoHostAvailable, Session
 from cassandra.connection import ConnectionException
@@ -200,7 +200,7 @@ class ViewTest(OperationsTest):
         nodes.cql(f"{'; '.join(drops)}; UPDATE k.t SET name = 'twice' WHERE p IN (1, 2)")
         self.assertEqual(nodes.cql("SELECT name FROM k.t"), ["twice"] * 2)
 
-    def test_changes_that_wait_for_a_silent_replica_warn_and_end_when_it_returns(self) -> None:
+    def test_changes_that_wait_for_a_silent_replica_say_so_and_end_when_it_returns(self) -> None:
         nodes = Nodes(self.box, "cluster", 3).start()
         nodes.cql(f"""{TABLE.replace(replication(3), replication(2))}; {INDEX};
             CREATE TABLE k.fed (p int PRIMARY KEY) WITH cdc = true; CREATE TABLE k.u (p int PRIMARY KEY, v int)""")
@@ -208,23 +208,30 @@ class ViewTest(OperationsTest):
         session = self.connect(nodes)
         session.cluster.max_schema_agreement_wait = 0
         first = session.cluster.get_control_connection_host()
-        warnings = {
-            "DROP INDEX k.one_name": "takes no writes until enough replicas confirm",
+        index = "CREATE UNIQUE INDEX {} ON k.u (v)"
+        errors = {
             "ALTER TABLE k.fed WITH cdc_row_images = true": "writes may lack row images",
-            "CREATE UNIQUE INDEX ON k.u (v)": "the build goes on in the background",
+            index.format(""): "index is not built yet",
         }
         # Its links stay open, so node 1 does not refuse the DROP.
         nodes.running[3].send_signal(SIGSTOP)
-        futures = {text: session.execute_async(text, host=first) for text in warnings}
+        drop = session.execute_async("DROP INDEX k.one_name", host=first)
+        futures = {text: session.execute_async(text, host=first) for text in errors}
         for text, future in futures.items():
-            future.result()
-            self.assertIn(warnings[text], str(future.warnings))
+            self.assertRaisesRegex(WriteTimeout, errors[text], future.result)
+        drop.result()
+        self.assertIn("takes no writes until enough replicas confirm", str(drop.warnings))
+        repeats = [session.execute_async(index.format(clause), host=first) for clause in ("", "IF NOT EXISTS")]
         shell = ("cql", *nodes.contacts([1]), "--timeout=60", "-e")
         self.assert_fails(1, "confirm the DROP.*safe to retry", *shell, "INSERT INTO k.t (p, name) VALUES (0, 'no')")
+        for repeat in repeats:
+            self.assertRaisesRegex(WriteTimeout, "index is not built yet", repeat.result)
         status = ("status", *nodes.contacts([1]))
         wait_until("status names the table", lambda: "writes to k.t wait" in self.box.attempt(*status).stdout)
         nodes.kill(3)
         self.await_builds(nodes.start())
+        nodes.cql(index.format("IF NOT EXISTS"))
+        self.assert_fails(1, "duplicate value", *shell, "UPDATE k.u SET v = 1 WHERE p IN (1, 2)")
         nodes.cql("UPDATE k.t SET name = 'twice' WHERE p IN (1, 2)")
         self.assertEqual(nodes.cql("SELECT name FROM k.t"), ["twice"] * 2)
 

@@ -174,6 +174,8 @@ impl Side {
             for request in requests {
                 match connection.query(&request.text, &request.values, &self.options).await {
                     Ok(response) => warnings.extend(response.warnings),
+                    // The index exists, and the import follows its build for as long as that takes.
+                    Err(error) if error.server().is_some_and(|of| of.message.contains("index is not built yet")) => {}
                     Err(error) => {
                         attempts.failed(Some(&connection), &error).await?;
                         continue 'again;

@@ -1,5 +1,8 @@
 //! Makes a statement on views, unique indexes or row images wait for its build or fence, so that a script can go on.
 //! Tells a client why a build has failed.
+//!
+//! A unique index and row images promise something about later writes, so their statements succeed only once that holds.
+//! A view that is not built refuses every read, so its statement may end before the build, as in Cassandra.
 
 use super::Session;
 use crate::backend::NewTxn;
@@ -12,7 +15,7 @@ use crate::server::Server;
 use crate::system::{Filter, VirtualRead, view_builds};
 use cql_txn::program::{duplicates_in, read_duplicates};
 use cql_txn::roles::{Need, Permission, Resource};
-use cql_txn::{Build, Ddl, Keyspace, Outcome, Pause, Schema, Table, TxnResult, ViewChange};
+use cql_txn::{Build, Change, ChangeKind, Ddl, Keyspace, Outcome, Pause, Schema, Table, TxnResult, ViewChange};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,8 +26,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// Most drivers time out after ten seconds.
 const WAIT_MAX: Duration = Duration::from_secs(6);
 const POLL_PERIOD: Duration = Duration::from_millis(10);
-const BUILD_GOES_ON: &str = "the build goes on in the background and may still fail; do not rely on the view or index \
-                             until accord.view_builds shows that it is done";
+const BUILD_GOES_ON: &str = "the build goes on in the background and may still fail; the view can be read once \
+                             accord.view_builds shows that it is done";
+const INDEX_IS_NOT_BUILT: &str = "the unique index is not built yet, so values may still repeat; its build goes on and may \
+     fail: repeat the statement with IF NOT EXISTS to wait on, or follow it in accord.view_builds";
+const INDEX_IS_DROPPED: &str = "the unique index was dropped before it was built; create it again";
+const IMAGES_ARE_MISSING: &str =
+    "writes may lack row images until enough replicas are up; repeat the statement to wait on";
 
 /// `accord.view_builds` must answer although the replicas of an index are down.
 const REASON_WAIT: Duration = Duration::from_secs(2);
@@ -51,6 +59,19 @@ async fn whole_reason(
     let answer = timeout_at(deadline, receiver).await.ok().and_then(Result::ok);
     let duplicates = answer.as_ref().and_then(result_of).and_then(duplicates_in);
     Some(duplicates.unwrap_or_else(|| format!("{why}, which a new build will name")))
+}
+
+/// The name of the unique index that `ddl` creates, and whether the statement lets it have another.
+fn created_index(ddl: &Ddl) -> Option<(&str, bool)> {
+    let Ddl::View { change: ViewChange::Create { view, may_rename, .. }, .. } = ddl else { return None };
+    view.view().filter(|view| view.is_unique()).map(|index| (index.name, *may_rename))
+}
+
+/// Whether `ddl` creates a unique index that is being built in `schema`.
+fn repeats_build(ddl: &Ddl, schema: &Schema) -> bool {
+    let Some((name, may_rename)) = created_index(ddl) else { return false };
+    let building = ddl.created_view(schema).filter(|twin| twin.build().is_active()).and_then(Table::view);
+    building.is_some_and(|twin| may_rename || twin.name == name)
 }
 
 impl Session {
@@ -94,6 +115,7 @@ impl Session {
             keyspace: keyspace.name.clone(),
             base: base.name.clone(),
             may_read: self.may_read(&keyspace.name, &base.name),
+            repeats_build: repeats_build(ddl, schema),
         })))
     }
 }
@@ -104,6 +126,7 @@ pub(super) struct FollowerChange {
     keyspace: String,
     base: String,
     may_read: bool,
+    repeats_build: bool,
 }
 
 impl FollowerChange {
@@ -133,6 +156,18 @@ impl FollowerChange {
     }
 
     async fn answer(self, mut reply: Reply, mut result: TxnResult) {
+        let is_index = created_index(&self.ddl).is_some();
+        // The statement has found its own index. It ends as the first one would have, also without IF NOT EXISTS.
+        let found_at = match &result.outcome {
+            Outcome::Schema(change, version) if change.kind == ChangeKind::Nothing => Some(*version),
+            Outcome::Rejected(error) if error.message.ends_with("covers the same column already") => Some(0),
+            _ => None,
+        };
+        if let Some(version) = found_at.filter(|_| self.repeats_build) {
+            let change =
+                Change { kind: ChangeKind::Updated, keyspace: self.keyspace.clone(), table: self.base.clone() };
+            result.outcome = Outcome::Schema(change, version);
+        }
         let Outcome::Schema(_, version) = &mut result.outcome else { return reply.deliver_result(result) };
         let deadline = Instant::now() + WAIT_MAX;
         while Instant::now() < deadline && !self.server.is_stopping() {
@@ -141,6 +176,7 @@ impl FollowerChange {
                 _ if schema.version < *version => {}
                 Some((table, Build::Failed(_))) => return self.report_failure(reply, &schema, table).await,
                 Some((_, build)) if build.is_active() => {}
+                None if is_index => return reply.deliver_error(&Error::Invalid(INDEX_IS_DROPPED.into())),
                 _ if schema.table(&self.keyspace, &self.base).is_some_and(|base| base.fence().is_some()) => {}
                 _ => {
                     // The other nodes must know that it is complete.
@@ -151,10 +187,9 @@ impl FollowerChange {
             sleep(POLL_PERIOD).await;
         }
         let warning = match self.ddl {
+            _ if is_index => return reply.deliver_error(&Error::WriteTimeout(INDEX_IS_NOT_BUILT.into())),
+            Ddl::AlterTable { .. } => return reply.deliver_error(&Error::WriteTimeout(IMAGES_ARE_MISSING.into())),
             Ddl::View { change: ViewChange::Create { .. }, .. } => BUILD_GOES_ON,
-            Ddl::AlterTable { .. } => {
-                "writes may lack row images until enough replicas are up; repeat the statement to wait"
-            }
             _ => Pause::Drop.reason(),
         };
         reply.warn(warning.to_owned());
