@@ -35,7 +35,7 @@ python_tests! { views = "tests.operations.test_views.ViewTest":
     exactly_one_of_the_clients_that_race_for_a_value_gets_it,
     clients_see_no_error_while_views_come_and_go_and_guesses_fail,
     a_drop_that_would_block_writes_is_refused,
-    changes_that_wait_for_a_silent_replica_warn_and_end_when_it_returns,
+    changes_that_wait_for_a_silent_replica_say_so_and_end_when_it_returns,
     permissions_cover_duplicates_views_and_the_state_of_a_transaction,
 }
 
@@ -315,6 +315,19 @@ python_tests! { snapshots = "tests.operations.test_snapshots.SnapshotTest":
     snapshots_are_limited_listed_and_cancelled,
     a_forgotten_snapshot_expires,
     sums_are_exact_through_a_kill,
+}
+
+python_tests! { whole_transactions = "tests.operations.test_whole_transactions.WholeTransactionTest":
+    totals_are_exact_beside_transfers_and_with_a_replica_down,
+    named_partitions_that_exceed_one_transaction_have_an_exact_total,
+    statements_have_all_earlier_writes_and_take_no_snapshot_of_others,
+    without_enough_replicas_for_a_snapshot_only_a_long_scan_succeeds,
+}
+
+python_tests! { running_applications = "tests.operations.test_running_applications.RunningApplicationTest":
+    a_request_is_recognised_whatever_the_order_of_its_maps_and_sets,
+    a_prepared_statement_never_stores_a_value_as_another_type,
+    writes_are_refused_between_a_failed_start_and_its_end,
 }
 
 python_tests! { snapshot_retries = "tests.operations.test_snapshot_retries.SnapshotRetryTest":
