@@ -81,6 +81,8 @@ class Step:
     pieces: tuple["Step", ...] = ()
     # If the contents of a view differ: Cassandra's outcome of `Statement.base_read`.
     base: Outcome | None = None
+    # If accordd has rightly refused a sum that overflows: its outcome with the total wrapped.
+    wrapped: Outcome | None = None
 
     @property
     def comparable(self) -> bool:

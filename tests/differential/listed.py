@@ -8,7 +8,7 @@ import re
 import struct
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from itertools import pairwise, takewhile
 
@@ -40,12 +40,12 @@ from .footprint import (
     only_rows_of_element_deletions,
     only_unset_appends,
     only_untested_cells,
-    only_written_cells,
     stored_cells,
 )
 from .outcome import Outcome, Spec
 from .pieces import errors_recur, fails_only_on_other_rows, has_invalid_piece, shows_cause
 from .statement import Marker, Operand, Statement, Tag
+from .sums import SUM_OVERFLOW
 from .views import drifted_in_cassandra, is_right_in_both, only_capped_ttls
 
 ACCEPTED = "(void|rows|ok) instead of invalid"
@@ -68,7 +68,7 @@ REASONS = {
     "computed-nan": "Every node must compute the same bytes.",
     "condition-order": "The outcome of a condition must not vary.",
     "counter-column": COMPATIBILITY,
-    "counter-minimum": "It wraps like any other overflow.",
+    "counter-minimum": "It is treated like any other overflow.",
     "decimal-average": COMPATIBILITY,
     "deleted-static-collection": "A result must not depend on a tombstone.",
     "descending-column": "A column's order does not change its type.",
@@ -79,6 +79,7 @@ REASONS = {
     "empty-value": "Keys have no encoding for an empty number.",
     "exact-logarithm": "Both results are the same number.",
     "expired-insert": "The rows must not depend on the selected columns.",
+    "float-range": "Infinity is not the number that was written.",
     "formatted-digits": "Both texts denote the same double.",
     "frozen-map-condition": "Cassandra searches the keys in the order of the value type.",
     "function-name": "Names must be stable.",
@@ -108,7 +109,6 @@ REASONS = {
     "no-rows": "The statement affects no row.",
     "null-element": "Released versions refuse it, also outside a transaction.",
     "null-in-collection": "Drivers cannot decode a collection with a null.",
-    "null-inequality": COMPATIBILITY,
     "null-operand": "Ignoring the addition would lose half of a transfer.",
     "null-slice": "A null bound means the same as an omitted one.",
     "order-across-partitions": "Drivers page by default, and rows beyond the LIMIT cannot be in the result.",
@@ -122,6 +122,7 @@ REASONS = {
     "static-increment": "An acknowledged write must take effect.",
     "static-list-with-in": COMPATIBILITY,
     "static-with-clustering": COMPATIBILITY,
+    "sum-overflow": "A wrapped total is a wrong result.",
     "superuser-role": "The holder of the permission could make itself a superuser.",
     "time-before-1970": "Noon on 1969-12-31 belongs to that day.",
     "time-function": COMPATIBILITY,
@@ -361,6 +362,25 @@ DATE = r"[+-]?\d+-0*([1-9]|1[0-2])-0*([1-9]|[12]\d|3[01])"
 TIME = r"0*(1?\d|2[0-4]):[0-5]?\d(:[0-5]?\d)?(\.\d{0,9})?"
 ZONE = r"(?!Nowhere)[A-Za-z/_ ]*([+-](0\d|1[0-8])(:?[0-5]\d){0,2})?|Etc/GMT\+5"
 
+
+def exceeds_float(difference: Difference) -> bool:
+    """accordd has refused a number of the statement that rounds to an infinity of the column's type."""
+    match = re.search(r"column v_(float|double): (-?\d[\d.eE+-]*) does not fit type \1", difference.ours.message)
+    if not match or match[2] not in difference.cause.text():
+        return False
+    return abs(float(match[2])) >= (2.0**128 - 2.0**103 if match[1] == "float" else math.inf)
+
+
+def agrees_if_sums_wrap(difference: Difference) -> bool:
+    """With its exact totals wrapped, accordd's answer equals Cassandra's, or differs by another rule."""
+    *earlier, last = difference.steps
+    if last.wrapped is None:
+        return False
+    aspect = compare(last.wrapped, last.theirs)
+    steps = [*earlier, replace(last, ours=last.wrapped, wrapped=None)]
+    return aspect is None or listed_as(Difference(difference.table, steps, aspect)) is not None
+
+
 VALUES = (
     Rule("empty-value", REFUSED, cql=r"v_(tuple|list|set|map)\)", when=binds_bytes(0)),
     Rule("empty-value", REFUSED, cql=r"""VALUES \(0, (''|\$\$\$\$)\)|"v_\w+": ""\}"""),
@@ -388,6 +408,7 @@ VALUES = (
     Rule("time-overflow", "values", cql=r"m(in|ax)_?[Tt]imeuuid\(", when=is_clamped),
     Rule("json-number", ACCEPTED, cql=r'"v_(date|time|timestamp)": -?\d+\}', theirs="but got a (Integer|Long)"),
     Rule("json-number", ACCEPTED, theirs="Unable to make (float|double) from '(nan|-infinity)'|Value 'Infinity'"),
+    Rule("float-range", "(invalid|function_failure) instead of void", when=exceeds_float),
     Rule("huge-exponent", "(void|invalid) instead of syntax", cql="1e400", theirs="NumberFormatException"),
     Rule("canonical-value", "values", cql=r"v_(varint|decimal|tuple)\)", when=is_canonical_form),
     Rule("canonical-value", ACCEPTED, theirs="Expected 2 elements in value for tuple .* but got 1"),
@@ -682,6 +703,7 @@ STATEMENTS = (
     ),
     Rule("year-before-1", "values", when=only_early_years),
     Rule("time-overflow", f"{REFUSED}|{FAILED}", cql=r"AS date\)| [+-] ", ours="argument is out of range"),
+    Rule("sum-overflow", "invalid instead of .*", ours=re.escape(SUM_OVERFLOW), when=agrees_if_sums_wrap),
     Rule("added-field", "values", when=only_added_fields),
     Rule("counter-minimum", ACCEPTED, theirs="overflows supported counter precision"),
     Rule("infinite-integer", REFUSED, cql=r"CAST\(", ours="cannot be converted to an exact number"),
@@ -739,7 +761,6 @@ TRANSACTIONS = (
     Rule("early-validation", REFUSED, cql=TXN + " THEN ", ours="index or key of an element may not be null"),
     Rule("early-validation", REFUSED, cql=f"{TXN} THEN DELETE FROM.*{RANGE}", ours="invalid comparison with null"),
     Rule("null-element", REFUSED, cql=TXN + r"\br\d\.[^;]*\[", ours="index or key of an element may not be null"),
-    Rule("null-inequality", DATA, warns="!= is true for null", when=only_written_cells),
     Rule("frozen-map-condition", DATA, cql=TXN, when=branches_on_frozen_map),
     Rule("empty-element", DATA, when=skips_branch_for_empty_element),
     Rule("empty-element", REFUSED, ours="list index .* out of range", when=holds_with_empty_side),

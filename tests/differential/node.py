@@ -7,7 +7,7 @@ from pathlib import Path
 from ..launcher import LOGINS, Cluster, Sandbox
 
 SETTINGS = '[journal]\nsync = "periodic"\n'
-CLUSTER_KEYS = 'name = "differential"\nnull_inequality = "cassandra"'
+CLUSTER_KEYS = 'name = "differential"'
 
 
 @contextmanager

@@ -14,6 +14,7 @@ from .outcome import Outcome
 from .pieces import split_read
 from .recording import Reference
 from .statement import Statement
+from .sums import SUM_OVERFLOW, with_wrapped_sums
 from .wire import Connection, ServerError
 
 BUILD_TIMEOUT_SECONDS = 120
@@ -53,7 +54,8 @@ class TablePair:
     async def create(self) -> None:
         self.name = next(self.names)
         async with self.keyspace.ddl_lock:
-            await self.ours.query(self.table.create(self.name, transactional=self.table.transactional))
+            create = self.table.create(self.name, transactional=self.table.transactional)
+            await self.ours.query(f"{create} AND strict = false")
             await self.theirs.query(self.table.create(self.name, transactional=self.profile.accord))
 
     async def clear(self) -> None:
@@ -106,15 +108,18 @@ class TablePair:
 
     async def send(self, statement: Statement) -> Step:
         ours, theirs = await self.ours.run(statement, self.name), await self.theirs.run(statement, self.name)
-        self.last_step = Step(statement, ours, theirs)
+        wrapped = await with_wrapped_sums(self.ours, statement, self.name) if SUM_OVERFLOW in ours.message else None
+        step = self.last_step = Step(statement, ours, theirs, wrapped=wrapped)
+        # Only what differs apart from a refused sum needs further reads.
+        ours = wrapped or ours
         if not (statement.is_read and ours.kind in ("rows", "invalid", "function_failure") and compare(ours, theirs)):
-            return self.last_step
+            return step
         if read := statement.base_read:
-            return replace(self.last_step, base=await self.theirs.run(Statement("scan", read.name), self.name))
+            return replace(step, base=await self.theirs.run(Statement("scan", read.name), self.name))
         has_other_shape = ours.kind != theirs.kind or len(ours.rows) != len(theirs.rows)
         pieces = split_read(statement) if has_other_shape and theirs.kind != "failure" else []
         steps = [await self.send(piece) for piece in pieces]
-        return Step(statement, ours, theirs, await self.read_plainly(statement), tuple(steps))
+        return replace(step, plain=await self.read_plainly(statement), pieces=tuple(steps))
 
     async def read_plainly(self, statement: Statement) -> Outcome | None:
         """Repeats a read in Cassandra without paging and indexes, if it could have used either."""

@@ -39,6 +39,7 @@ from .statement import (
     Values,
     flatten,
 )
+from .sums import SUM_OVERFLOW, wrap
 
 TABLE = Table((Column("p", INT),), (Column("c", INT),), (Column("s", INT, static=True), Column("v", INT)))
 VOID = Outcome("void")
@@ -177,6 +178,18 @@ class ListedTest(unittest.TestCase):
             for ours, name in [(warned(STATIC_LIST_WARNING), "static-list-with-in"), (warned("?"), None), (VOID, None)]:
                 steps = [Step(update, ours, VOID), *between, check]
                 self.assertEqual(listed_as(Difference(table, steps, "values")), name)
+
+    def test_a_refused_sum_is_excused_only_if_it_overflows_and_wraps_to_cassandras(self) -> None:
+        refused = Outcome("invalid", message=f"overflow in k.t.v: {SUM_OVERFLOW} type int")
+        for total, theirs, name in [(2**32 + 5, 5, "sum-overflow"), (2**32 + 5, 6, None), (5, 5, None)]:
+            wrapped = wrap(replace(rows(), rows=((total.to_bytes(5),),)), {0: 4})
+            step = Step(Statement("select", "SELECT sum(v) FROM t"), refused, rows(theirs), wrapped=wrapped)
+            self.assertEqual(listed_as(Difference(TABLE, [step], "invalid instead of rows")), name)
+
+    def test_a_refused_float_is_excused_only_beyond_its_range(self) -> None:
+        for ty, number, name in [("float", "1e39", "float-range"), ("float", "1e38", None), ("double", "1e39", None)]:
+            refused = Outcome("invalid", message=f"column v_{ty}: {number} does not fit type {ty}")
+            self.assertEqual(listed_as(difference(f"INSERT INTO t VALUES ({number})", refused, VOID)), name)
 
     def test_only_a_constant_selector_may_fail_without_rows(self) -> None:
         def listed(selector: str, ours: Outcome) -> str | None:
