@@ -130,6 +130,7 @@ impl Cluster {
             keys: bound.keys.clone(),
             body: bound.body.clone(),
             is_traced: false,
+            stamp: None,
         };
         self.coordinate(node, batch.iter().map(begin).collect());
         loop {

@@ -158,7 +158,10 @@ impl Network {
                 if self.world.is_loaded {
                     self.nodes[node].coordinator.observe_load(Micros(1), Micros(1));
                 }
-                self.coordinate(node, vec![CoordinatorInput::Begin { request, kind, keys, body, is_traced: false }]);
+                self.coordinate(
+                    node,
+                    vec![CoordinatorInput::Begin { request, kind, keys, body, is_traced: false, stamp: None }],
+                );
             }
             Event::Local(message) => self.deliver(node, node, message),
             Event::Remote(from, bytes) => self.deliver(from, node, decode(&bytes).expect("a message")),

@@ -121,6 +121,7 @@ impl FanIn {
 fn is_refusal(verb: &ReplyVerb) -> bool {
     match verb {
         ReplyVerb::Unavailable(_) | ReplyVerb::ReadSuperseded(_) | ReplyVerb::PreAcceptNack(_) => true,
+        ReplyVerb::Objection(_) => true,
         ReplyVerb::StableReply(reply) => !matches!(reply.outcome, CommitOutcome::Ok | CommitOutcome::AlreadyDone),
         ReplyVerb::RecoverNack(nack) => nack.refusal != RecoverRefusal::Retired,
         _ => false,

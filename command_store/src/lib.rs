@@ -12,6 +12,7 @@ mod fan_in;
 mod ledger;
 mod machine;
 mod progress_log;
+mod recent_writes;
 mod stores;
 mod sync_policy;
 mod version1;

@@ -48,11 +48,15 @@ struct RequestQueueInner {
 
 impl RequestQueue {
     /// Queues a transaction. Returns true if the queue was empty; the caller must then send [`Submitted`] to the actor.
-    pub fn submit(&self, Submission { kind, keys, body, is_traced }: Submission, completion: Completion) -> bool {
+    pub fn submit(
+        &self,
+        Submission { kind, keys, body, is_traced, stamp }: Submission,
+        completion: Completion,
+    ) -> bool {
         let mut request_queue = self.inner.borrow_mut();
         let request = request_queue.next();
         request_queue.completions.insert(request, completion);
-        request_queue.begins.push(CoordinatorInput::Begin { request, kind, keys, body, is_traced });
+        request_queue.begins.push(CoordinatorInput::Begin { request, kind, keys, body, is_traced, stamp });
         request_queue.begins.len() == 1
     }
 

@@ -36,6 +36,7 @@ mod semantics;
 mod template;
 #[cfg(test)]
 mod testing;
+mod touches;
 mod version1;
 
 pub use allowance::Allowance;

@@ -229,6 +229,11 @@ pub(crate) fn missed_footprint(result: &Blob) -> Option<&[u8]> {
     result.bytes.strip_prefix(&[0, MISSED])
 }
 
+/// Whether the transaction has failed, or has guessed its keys wrongly. Such a result has no warnings.
+pub(crate) fn is_rejection(result: &Blob) -> bool {
+    matches!(result.bytes[..], [0, REJECTED | MISSED, ..])
+}
+
 /// The `result` of a DDL statement with a warning for its client.
 pub fn with_warning(result: &Blob, warning: String) -> Blob {
     // A DDL statement has no warnings of its own.

@@ -136,6 +136,10 @@ impl Semantics for CqlSemantics {
         body.kind == BodyKind::Plan.tag() && Plan::count_reads(&body.bytes, body.version) == Some(0)
     }
 
+    fn has_taken_effect(&self, result: &Blob) -> bool {
+        !result::is_rejection(result)
+    }
+
     fn size_limits(&self, body: &Blob) -> SizeLimits {
         let Some(kind) = BodyKind::of(body) else { return SizeLimits::STANDARD };
         let is_large = match kind {

@@ -34,6 +34,7 @@ mod replay;
 mod rewrite;
 mod snapshot;
 mod split;
+mod stamps;
 mod sync_point;
 mod update;
 mod views;
@@ -217,6 +218,7 @@ pub struct CommandStore<H> {
     progress: ProgressLog,
     loading: Loading,
     reorder: reorder::ReorderBuffer,
+    stamps: stamps::Stamps,
     pauses: pause::Pauses,
     pins: pins::Pins,
     capture: feed::Capture,
@@ -270,6 +272,7 @@ impl<H: Hooks> CommandStore<H> {
             early_reads: early_read::EarlyReads::default(),
             loading: Loading::default(),
             reorder: reorder::ReorderBuffer::default(),
+            stamps: stamps::Stamps::default(),
             pauses: pause::Pauses::default(),
             pins: pins::Pins::default(),
             lag: Lag::default(),
@@ -374,7 +377,10 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::Propagate(propagate) => self.on_propagate(turn, *propagate),
             StoreInput::PeerChanged(peer) => self.on_peer_changed(turn.now.mono, peer),
             StoreInput::Suspicions(suspicions) => self.on_suspicions(turn.now.mono, &suspicions),
-            StoreInput::Topology(topology) => self.on_topology(topology),
+            StoreInput::Topology(topology) => {
+                self.note_gained_keys(turn.now.mono, &topology);
+                self.on_topology(topology);
+            }
             StoreInput::Dropped(dropped) => {
                 self.learn_captured(turn.now.mono, &dropped);
                 self.learn_views(turn.now.mono, &dropped);
@@ -384,6 +390,7 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     fn on_request(&mut self, turn: &mut Turn<'_>, from: NodeId, ticket: Ticket, request: Request) {
+        self.end_hold(turn, request.txn_id);
         let is_about_one =
             !matches!(request.verb, Verb::RecoverAwait(_) | Verb::Withdraw(_)) && !request.verb.is_about_shards();
         if let Some(why) = self.refusal(&request) {
@@ -496,12 +503,14 @@ impl<H: Hooks> CommandStore<H> {
                 input => self.take(&mut turn, input),
             }
             self.run(&mut turn, RUN_MAX.get());
+            self.serve_released(&mut turn);
             self.evict_finished();
         }
         self.serve_due(&mut turn);
         self.serve_paused(&mut turn);
         self.split_late_outcomes(&mut turn);
         self.run(&mut turn, RUN_MAX.get());
+        self.serve_released(&mut turn);
         self.evict_finished();
         self.collect_queued_keys(GC_KEYS_MAX.get());
         self.start_progress_checks(&mut turn);
@@ -518,7 +527,7 @@ impl<H: Hooks> Machine for CommandStore<H> {
     }
 
     fn next_wakeup(&self) -> Option<Micros> {
-        let is_idle = self.runnable.is_empty() && self.gc_queue.is_empty();
+        let is_idle = self.runnable.is_empty() && self.gc_queue.is_empty() && !self.stamps.has_released;
         if is_idle {
             let late_outcome = self.late_outcomes.front().map(|(due, _)| *due);
             let timers = [self.progress.next_due(), self.reorder.next_due(), self.pauses.next_due(), late_outcome];

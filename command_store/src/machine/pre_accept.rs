@@ -57,7 +57,9 @@ impl<H: Hooks> CommandStore<H> {
             self.update(turn, id, &scope, diff);
             return self.answer(turn, reply_to, nack, false);
         }
-        self.vote_first(turn, reply_to, &scope, pre_accept);
+        if let Some(pre_accept) = self.check_stamps(turn, reply_to, &scope, pre_accept) {
+            self.vote_first(turn, reply_to, &scope, pre_accept);
+        }
     }
 
     fn is_far_ahead(&self, turn: &Turn<'_>, id: TxnId) -> bool {

@@ -20,12 +20,14 @@ type Reapply<'a> = &'a mut dyn FnMut(Timestamp, &[(Key, Bytes)]) -> Result<(), U
 /// A store that is being restored from its journal.
 pub struct Replay<H> {
     store: CommandStore<H>,
+    /// Whether the journal had any delta.
+    has_run: bool,
 }
 
 impl<H: Hooks> Replay<H> {
     /// Starts a replay with an empty store.
     pub fn new(config: StoreConfig, semantics: Arc<dyn Semantics>, hooks: H) -> Self {
-        Self { store: CommandStore::new(config, semantics, hooks) }
+        Self { store: CommandStore::new(config, semantics, hooks), has_run: false }
     }
 
     /// Replays one delta. Deltas must arrive in append order. Passes the execution time and the writes of an applied
@@ -39,6 +41,7 @@ impl<H: Hooks> Replay<H> {
             }
             return Ok(());
         }
+        self.has_run = true;
         let store = &mut self.store;
         if id.kind().is_sync_point() {
             store.watermarks.fold(diff);
@@ -92,6 +95,7 @@ impl<H: Hooks> Replay<H> {
     /// Returns the restored store, with its timers restarted from `now`.
     pub fn finish(mut self, now: Micros) -> CommandStore<H> {
         self.store.watermarks.adopt(&self.store.config.topology);
+        self.store.stamps.restarted_at = self.has_run.then_some(now);
         self.store.begin_drain();
         self.store.drop_below_gc();
         let ids = self.store.txn_ids();

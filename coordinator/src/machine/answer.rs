@@ -7,6 +7,7 @@ use super::queues::Arrival;
 use super::recover::Recovering;
 use super::subject::Subject;
 use super::{Env, Phase, Transition};
+use protocol::stamp::Objection;
 use protocol::{ClientOutcome, Effect, Hooks, Micros, Mutant, NotApplied, Note, Outcome, Path, Timestamp, TxnKind};
 use std::sync::Arc;
 
@@ -95,8 +96,8 @@ impl Subject {
         }
     }
 
-    /// Returns a retry of a client transaction that another node invalidated as abandoned, or that began in an outdated
-    /// topology. This saves the client a resend.
+    /// Returns a retry of a client transaction that another node invalidated as abandoned, that began in an outdated
+    /// topology, or that met an unfinished write of its client. This saves the client a resend.
     ///
     /// Any other transaction is not retried, because the retry would fail in the same way.
     fn retry<H>(&mut self, env: &Env<'_, H>, why: &NotApplied) -> Option<Arrival> {
@@ -104,7 +105,9 @@ impl Subject {
         let was_overtaken = *why == NotApplied::Invalidated && !self.highest_promise.is_zero();
         let is_outdated = matches!(why, NotApplied::Invalidated | NotApplied::Rejected)
             && env.config.topology.is_outdated(self.txn_id.epoch(), self.scope.keys());
-        let is_wanted = is_outdated || (was_overtaken && !self.is_retry);
+        // With a higher id, the write waits for its rival.
+        let has_rival = *why == NotApplied::Objected(Objection::Unfinished);
+        let is_wanted = is_outdated || has_rival || (was_overtaken && !self.is_retry);
         if is_wanted && is_in_time { self.arrive_again(env) } else { None }
     }
 
@@ -121,6 +124,7 @@ impl Subject {
             kind: self.txn_id.kind(),
             keys,
             body,
+            stamp: self.stamp.take(),
             txn_trace: self.txn_trace.take().map(|txn_trace| Box::new(txn_trace.begin_again())),
             arrived_at: env.now.mono,
             deadline: self.deadline,

@@ -33,13 +33,14 @@ impl CoordinatorConfig {
 impl<H: Hooks> Coordinator<H> {
     /// The arrival of a new request.
     pub(super) fn arrival(&self, now: Now, request: RequestId, submission: Submission) -> Arrival {
-        let Submission { kind, keys, body, is_traced } = submission;
+        let Submission { kind, keys, body, is_traced, stamp } = submission;
         Arrival {
             request,
             kind,
             txn_trace: is_traced.then(|| Box::new(TxnTrace::begin(now.mono, keys.len()))),
             keys,
             body,
+            stamp,
             arrived_at: now.mono,
             deadline: now.mono + self.config.client_deadline,
             is_retry: false,
@@ -248,7 +249,7 @@ impl<H: Hooks> Coordinator<H> {
         if let Some(class) = members.first().unwrap_or(&arrival).class {
             self.filling.began(class, id, turn.0.mono);
         }
-        let Arrival { keys, body, mut txn_trace, .. } = arrival;
+        let Arrival { keys, body, stamp, mut txn_trace, .. } = arrival;
         let home = self.home(id, &keys);
         let route = Route::of_keys(keys, &home);
         if let Some(txn_trace) = &mut txn_trace
@@ -269,6 +270,7 @@ impl<H: Hooks> Coordinator<H> {
         subject.txn_trace = txn_trace;
         subject.stopwatch = Stopwatch::start(arrived_at, turn.0.mono);
         subject.first_deadline = members.iter().map(|member| member.deadline).min().unwrap_or(deadline);
+        subject.stamp = stamp;
         subject.members = members;
         subject.holds_slots = true;
         subject.is_retry = is_retry;

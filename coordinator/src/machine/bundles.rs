@@ -294,6 +294,8 @@ impl<H: Hooks> Coordinator<H> {
                 continue;
             }
 
+            // The replicas refuse a bundle in which a client's older write follows its newer one.
+            members.sort_by_key(|member| member.stamp.as_ref().map(|stamp| stamp.timestamp));
             let joined = members.iter().map(|member| (&member.keys[..], &member.body, member.lease));
             let (keys, body) = bundle::join_leased(self.bundle_version(), joined);
             let is_traced = members.iter().any(|member| member.txn_trace.is_some());
@@ -305,6 +307,7 @@ impl<H: Hooks> Coordinator<H> {
                 held: if members[0].is_ephemeral { 0 } else { keys.len() },
                 keys,
                 body,
+                stamp: None,
                 arrived_at: turn.0.mono,
                 deadline: members.iter().map(|member| member.deadline).max().unwrap_or_default(),
                 is_retry: false,
@@ -367,6 +370,7 @@ impl Subject {
                     env.retries.push(Arrival {
                         keys: member.keys.clone(),
                         body: member.body.clone(),
+                        stamp: member.stamp.take(),
                         txn_trace: txn_trace.map(|txn_trace| Box::new(txn_trace.begin_again())),
                         arrived_at: env.now.mono,
                         was_bundled: true,

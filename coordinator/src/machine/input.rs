@@ -2,6 +2,7 @@
 
 use super::catch_up::CatchUp;
 use protocol::message::{Delegate, DelegatedResult, ListKeys, Reply};
+use protocol::stamp::Stamp;
 use protocol::{
     Ballot, Blob, Hlc, Key, NodeClock, NodeId, ProgressCheck, Range, RequestId, Suspicions, Topology, TxnId, TxnKind,
 };
@@ -18,6 +19,8 @@ pub struct Submission {
     pub body: Blob,
     /// Whether the client requested a trace.
     pub is_traced: bool,
+    /// Present for a write with a driver's timestamp.
+    pub stamp: Option<Box<Stamp>>,
 }
 
 /// An input to the coordinator.
@@ -35,6 +38,8 @@ pub enum CoordinatorInput {
         body: Blob,
         /// Whether the client requested a trace.
         is_traced: bool,
+        /// Present for a write with a driver's timestamp.
+        stamp: Option<Box<Stamp>>,
     },
     /// Starts a read that may miss the latest writes, if the nearest replicas answer sooner than a quorum.
     BeginNear(RequestId, Submission),

@@ -410,8 +410,8 @@ impl<H: Hooks> Machine for Coordinator<H> {
         let timeout = Micros(self.config.client_deadline.0 / 2);
         for input in self.arrivals.admit((now, hlc), inbox, timeout) {
             match input {
-                CoordinatorInput::Begin { request, kind, keys, body, is_traced } => {
-                    let arrival = self.arrival(now, request, Submission { kind, keys, body, is_traced });
+                CoordinatorInput::Begin { request, kind, keys, body, is_traced, stamp } => {
+                    let arrival = self.arrival(now, request, Submission { kind, keys, body, is_traced, stamp });
                     self.arrive((now, hlc), out, arrival);
                 }
                 CoordinatorInput::BeginNear(request, submission) => {

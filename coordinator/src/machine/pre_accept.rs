@@ -12,6 +12,7 @@ use super::{Env, Transition};
 use crate::machine::execute::{Decision, Executing};
 use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
+use protocol::stamp::Objection;
 use protocol::{
     ClusterVersion, Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Shed,
     Timestamp, invariant, paranoid,
@@ -25,6 +26,8 @@ pub(super) struct PreAccepting {
     own: OwnVote,
     oks: SmallVec<[(NodeId, PreAcceptOk); 3]>,
     early_reads: Option<Box<EarlyReads>>,
+    /// The greatest objection of a replica to a stamp.
+    objection: Option<Objection>,
     attempt: u32,
     pub(super) due: Micros,
 }
@@ -45,7 +48,7 @@ impl PreAccepting {
         let distance = if own == OwnVote::Awaited { Micros(0) } else { awaited_distance(subject, env) };
         let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept) + distance;
         let early_reads = EarlyReads::plan(subject, env);
-        let phase = Self { tracker, own, oks: SmallVec::new(), early_reads, attempt: 0, due };
+        let phase = Self { tracker, own, oks: SmallVec::new(), early_reads, objection: None, attempt: 0, due };
         phase.send(subject, env);
         phase
     }
@@ -60,7 +63,9 @@ impl PreAccepting {
         let coordinator_deps = own_vote.map(|(_, ok)| ok.deps.clone());
         let readers = self.early_reads.as_ref().map(|reads| reads.readers.clone()).unwrap_or_default();
         let is_contended = subject.is_contended;
-        let verb = Verb::PreAccept(PreAccept { txn, coordinator_vote, coordinator_deps, readers, is_contended });
+        let stamps = subject.stamps();
+        let verb =
+            Verb::PreAccept(PreAccept { txn, coordinator_vote, coordinator_deps, readers, is_contended, stamps });
         let is_asked = |node: &NodeId| self.own != OwnVote::Awaited || *node == own;
         env.send(self.tracker.silent().iter().filter(is_asked).collect(), subject.request(verb));
     }
@@ -114,6 +119,10 @@ impl PreAccepting {
                 subject.heard_promise(nack.promised);
                 return subject.preempted(env);
             }
+            ReplyVerb::Objection(objection) => {
+                self.objection = self.objection.max(Some(objection));
+                self.tracker.fail(from);
+            }
             ReplyVerb::Unavailable(_) => {
                 self.tracker.fail(from);
                 if env.config.spares_laggards {
@@ -151,8 +160,8 @@ impl PreAccepting {
         if self.tracker.reached() != Reached::Waiting {
             return self.decide(subject, env);
         }
-        if self.attempt >= env.config.attempts_max {
-            return NotAccepting::start(subject, env, NotApplied::Invalidated);
+        if self.attempt >= env.config.attempts_max || self.has_rival() {
+            return self.abort(subject, env);
         }
         if self.attempt > 0 {
             self.send(subject, env);
@@ -165,7 +174,8 @@ impl PreAccepting {
     fn decide<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         let reached = self.tracker.reached();
         if reached == Reached::Waiting {
-            return Transition::Stay;
+            let is_hopeless = self.objection > Some(Objection::Unfinished) || (self.attempt > 0 && self.has_rival());
+            return if is_hopeless { self.abort(subject, env) } else { Transition::Stay };
         }
         self.trace_votes(subject, reached);
         let id = subject.txn_id.as_timestamp();
@@ -175,7 +185,7 @@ impl PreAccepting {
             env.slow_keys.contended.observe(env.now.mono, subject.txn_id, deps, env.laggards.distances());
         }
         if reached == Reached::Failed {
-            return NotAccepting::start(subject, env, NotApplied::Invalidated);
+            return self.abort(subject, env);
         }
         invariant!(!self.oks.is_empty() || env.hooks.has_mutant(), "no path is chosen without a vote");
         if let Some(shed) = self.shed(env) {
@@ -201,6 +211,22 @@ impl PreAccepting {
             Reached::Medium if subject.txn_id.shape().medium_path => self.go_medium(subject, env),
             _ => self.go_slow(subject, env),
         }
+    }
+
+    /// Whether a replica knows a rival of the write. The silent replicas may then hold the request for that rival, which may
+    /// in turn be held where this transaction has a vote, so the coordinator does not wait long for them.
+    fn has_rival(&self) -> bool {
+        self.objection >= Some(Objection::Unfinished)
+    }
+
+    fn abort<H: Hooks>(&self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+        let why = match self.objection {
+            // The objection does not name the member of a bundle. Each runs again alone, if it has the time.
+            Some(_) if !subject.members.is_empty() => NotApplied::Objected(Objection::Unfinished),
+            Some(objection) => NotApplied::Objected(objection),
+            None => NotApplied::Invalidated,
+        };
+        NotAccepting::start(subject, env, why)
     }
 
     /// Records the votes in the trace, if the client requested one.

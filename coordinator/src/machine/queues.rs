@@ -27,6 +27,7 @@ pub(super) struct Arrival {
     pub(super) kind: TxnKind,
     pub(super) keys: Vec<Key>,
     pub(super) body: Blob,
+    pub(super) stamp: Option<Box<protocol::stamp::Stamp>>,
     /// The trace, if the client requested one.
     pub(super) txn_trace: Option<Box<TxnTrace>>,
     pub(super) arrived_at: Micros,
@@ -427,6 +428,7 @@ mod tests {
             kind: TxnKind::Write,
             keys: chosen.map(|key| Key::with_token(3, Token(key.into()), TableId(1), &[key])).collect(),
             body: Blob { bytes: vec![0; number % 3].into(), ..Blob::default() },
+            stamp: None,
             txn_trace: None,
             arrived_at: Micros(0),
             deadline: Micros(0),

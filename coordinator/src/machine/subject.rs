@@ -5,6 +5,7 @@ use super::queues::{Arrival, Queues};
 use super::stopwatch::Stopwatch;
 use crate::tracker::{Groups, QuorumTracker};
 use protocol::message::{Message, Request, Verb};
+use protocol::stamp::Stamp;
 use protocol::{
     Ballot, Hooks, Key, Micros, NodeId, NodeSet, Participants, RequestId, Route, Scope, Timestamp, Txn, TxnId, TxnKind,
     TxnTrace, VotingGroup,
@@ -26,6 +27,8 @@ pub(super) struct Subject {
     pub(super) groups: Groups,
     /// The client request, until it is answered.
     pub(super) client: Option<RequestId>,
+    /// The stamp of that request, unless this is a bundle.
+    pub(super) stamp: Option<Box<Stamp>>,
     /// If this is a bundle, its members. They are answered in place of `client`, and hold the slots.
     pub(super) members: Vec<Arrival>,
     /// A bit for each member that has been answered, or runs again.
@@ -75,6 +78,7 @@ impl Subject {
             outcome_bytes: 0,
             groups,
             client: None,
+            stamp: None,
             members: Vec::new(),
             answered: 0,
             released: 0,
@@ -159,6 +163,13 @@ impl Subject {
     /// The members that wait for this bundle, with their positions.
     pub(super) fn waiting_members(&self) -> impl Iterator<Item = (usize, &Arrival)> {
         self.members.iter().enumerate().filter(|(index, _)| self.answered >> index & 1 == 0)
+    }
+
+    /// See [`protocol::message::PreAccept::stamps`].
+    pub(super) fn stamps(&self) -> Vec<(u8, Stamp)> {
+        let of_members = (0..).zip(&self.members).filter_map(|(index, member)| Some((index, member.stamp.as_deref()?)));
+        let own = self.stamp.as_deref().map(|stamp| (0, stamp));
+        own.into_iter().chain(of_members).map(|(index, stamp)| (index, stamp.clone())).collect()
     }
 
     /// The number of client transactions that wait for this one.

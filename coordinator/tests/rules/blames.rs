@@ -50,8 +50,14 @@ fn begin_read(suspicions: Suspicions) -> (Stage, Done) {
     stage.turn(vec![CoordinatorInput::Suspicions(Arc::new(suspicions))]);
     let request = RequestId(8);
     let kind = TxnKind::EphemeralRead;
-    let done =
-        stage.turn(vec![CoordinatorInput::Begin { request, kind, keys: vec![key(1)], body: body(), is_traced: false }]);
+    let done = stage.turn(vec![CoordinatorInput::Begin {
+        request,
+        kind,
+        keys: vec![key(1)],
+        body: body(),
+        is_traced: false,
+        stamp: None,
+    }]);
     stage.id = done.sent()[0].1.txn_id;
     (stage, done)
 }
@@ -114,6 +120,7 @@ fn a_blamed_replica_reads_its_other_keys_and_those_for_which_all_are_blamed() {
             keys: vec![key(read)],
             body: body(),
             is_traced: false,
+            stamp: None,
         };
         assert_eq!(readers(&stage.turn(vec![begin])), nodes(reader..=reader));
     }

@@ -97,7 +97,7 @@ fn a_waiting_bundle_does_not_raise_the_limit_at_the_keys_of_one_that_has_begun()
 
 fn request(kind: TxnKind, number: u8) -> CoordinatorInput {
     let keys = vec![key(number)];
-    CoordinatorInput::Begin { request: RequestId(8), kind, keys, body: member_body(), is_traced: false }
+    CoordinatorInput::Begin { request: RequestId(8), kind, keys, body: member_body(), is_traced: false, stamp: None }
 }
 
 #[test]

@@ -245,7 +245,7 @@ impl Stage {
 
     pub(crate) fn begin_with(&mut self, keys: Vec<Key>, body: Blob) -> Done {
         let (request, kind) = (RequestId(7), TxnKind::Write);
-        self.turn(vec![CoordinatorInput::Begin { request, kind, keys, body, is_traced: false }])
+        self.turn(vec![CoordinatorInput::Begin { request, kind, keys, body, is_traced: false, stamp: None }])
     }
 
     /// Starts another write. Later replies refer to it.
@@ -287,6 +287,7 @@ impl Stage {
             keys: vec![key(1)],
             body: body(),
             is_traced: false,
+            stamp: None,
         }]);
         stage.id = done.sent()[0].1.txn_id;
         (stage, done)

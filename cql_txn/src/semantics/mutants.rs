@@ -34,6 +34,10 @@ impl Semantics for MutantSemantics {
         CqlSemantics.read(mutated.as_ref().unwrap_or(body), key, rows, at)
     }
 
+    fn has_taken_effect(&self, result: &Blob) -> bool {
+        CqlSemantics.has_taken_effect(result)
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         CqlSemantics.is_blind(body)
     }

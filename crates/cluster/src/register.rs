@@ -137,6 +137,10 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         self.0.conditional_range_reader(body, condition)
     }
 
+    fn has_taken_effect(&self, result: &Blob) -> bool {
+        self.0.has_taken_effect(result)
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         !is_own(body) && self.0.is_blind(body)
     }

@@ -57,6 +57,12 @@ pub enum Mutant {
     BundledReadIgnoresDeps,
     /// All members of a bundle wait if one of its keys is blocked.
     BundleWaitsWhole,
+    /// A replica votes for a client's write although it has applied a repeat or a newer write of that client.
+    AppliedRivalIgnored,
+    /// A replica votes for a client's write while a repeat or a rival of it is unfinished.
+    UnfinishedRivalIgnored,
+    /// A replica that has restarted votes for a write that was sent before.
+    RestartKeepsRivals,
     /// A replica answers a withdrawal, and still votes for times inside the lease.
     WithdrawalClosesNothing,
     /// The origin of a delegated transaction runs it again after one replica has not known its bundle.
@@ -287,7 +293,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 139] = [
+    pub const ALL: [Self; 142] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -312,6 +318,9 @@ impl Mutant {
         Self::BundleRetriedWhole,
         Self::BundledReadIgnoresDeps,
         Self::BundleWaitsWhole,
+        Self::AppliedRivalIgnored,
+        Self::UnfinishedRivalIgnored,
+        Self::RestartKeepsRivals,
         Self::WithdrawalClosesNothing,
         Self::WithdrawsFromOneReplica,
         Self::DelegateRunsCopies,

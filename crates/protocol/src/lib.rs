@@ -38,6 +38,7 @@ mod semantics;
 mod shard;
 pub mod shared_record;
 mod size;
+pub mod stamp;
 mod status;
 mod store_report;
 mod stream_pace;

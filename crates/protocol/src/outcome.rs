@@ -3,6 +3,7 @@
 use crate::bytes::Blob;
 use crate::message::Backlog;
 use crate::node_set::NodeSet;
+use crate::stamp::Objection;
 use crate::time::Micros;
 use crate::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,8 @@ pub enum NotApplied {
     Misplaced,
     /// No node has a record of the transaction, and its id is too old to be accepted now.
     Unheard,
+    /// A replica objected to the write's stamp, and it was durably invalidated. Another attempt may have been applied.
+    Objected(Objection),
 }
 
 impl fmt::Display for Shed {
@@ -98,6 +101,7 @@ impl fmt::Display for NotApplied {
             Self::Invalidated => "the transaction was invalidated and has no effect; it is safe to try again",
             Self::Rejected => "the transaction reached a replica too late, or one that is far behind, and was invalidated; it is safe to try again",
             Self::Shed(shed) => return shed.fmt(f),
+            Self::Objected(objection) => return objection.fmt(f),
             Self::Unavailable => {
                 "not enough replicas are reachable, or the read has waited too long for a blocked transaction \
                  (see accord.blocked_by); nothing was applied"

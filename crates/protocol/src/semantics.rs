@@ -124,6 +124,11 @@ pub trait Semantics: Send + Sync + 'static {
         false
     }
 
+    /// Whether a transaction with this `result` has run. If it was rejected, the same request may run again.
+    fn has_taken_effect(&self, _result: &Blob) -> bool {
+        true
+    }
+
     /// The limits that apply to `body`.
     fn size_limits(&self, _body: &Blob) -> SizeLimits {
         SizeLimits::STANDARD

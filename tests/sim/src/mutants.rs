@@ -140,6 +140,9 @@ impl Search {
             | Mutant::WithdrawsFromOneReplica
             | Mutant::DelegateRunsCopies
             | Mutant::DelegateIgnoresRestart => (Swarm, Some(Layout::SixDisjoint), 100_000, &["T-DSG"]),
+            Mutant::AppliedRivalIgnored | Mutant::UnfinishedRivalIgnored | Mutant::RestartKeepsRivals => {
+                (Storm, None, 10_000, &["T-RESEND"])
+            }
             Mutant::SplitSkipsWait => (Swarm, None, 2000, &["I3", "I4"]),
             Mutant::SplitNotReplayed => (Swarm, None, 2000, &["T-JRN", "T-CONV", "I19"]),
             Mutant::BundleTakesFastQuorum => (Island, five, 1_000_000, &["I1", "I7"]),

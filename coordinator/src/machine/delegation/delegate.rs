@@ -92,7 +92,8 @@ impl<H: Hooks> Coordinator<H> {
             let internal = self.delegation.new_request();
             self.delegation.serving.leases.insert(internal, lease);
             let kind = if is_write { TxnKind::Write } else { TxnKind::Read };
-            let arrival = self.arrival(turn.0, internal, Submission { kind, keys, body, is_traced: false });
+            let arrival =
+                self.arrival(turn.0, internal, Submission { kind, keys, body, is_traced: false, stamp: None });
             self.arrive(turn, out, Arrival { lease: Some(Lease::new(lease, request.end)), ..arrival });
         }
     }

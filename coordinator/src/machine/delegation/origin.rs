@@ -94,8 +94,8 @@ impl<H: Hooks> Coordinator<H> {
     /// The other node that should coordinate a bundle of `members`, if there is one.
     pub(in crate::machine) fn delegate_of(&self, now: Micros, members: &[Arrival]) -> Option<NodeId> {
         let class = members[0].class.filter(|class| class.spans_sets && class.joins_waves)?;
-        // A trace has the phases of this node only.
-        let stays = |member: &Arrival| member.lease.is_some() || member.txn_trace.is_some();
+        // A trace has the phases of this node only, and a delegate gets no stamps.
+        let stays = |member: &Arrival| member.lease.is_some() || member.txn_trace.is_some() || member.stamp.is_some();
         if members.len() > self.config.delegate_max
             || !self.filling.is_busy()
             || self.bundle_version() < ClusterVersion::V6

@@ -47,7 +47,7 @@ impl End {
             ClientOutcome::Applied { path: Path::Recovery, .. } => 4,
             ClientOutcome::NotApplied(NotApplied::Overloaded) => 5,
             ClientOutcome::NotApplied(NotApplied::Invalidated | NotApplied::Unheard) => 6,
-            ClientOutcome::NotApplied(NotApplied::Rejected) => 7,
+            ClientOutcome::NotApplied(NotApplied::Rejected | NotApplied::Objected(_)) => 7,
             ClientOutcome::NotApplied(NotApplied::Shed(_)) => 12,
             ClientOutcome::NotApplied(NotApplied::Unavailable) => 8,
             ClientOutcome::NotApplied(NotApplied::Misplaced) => 9,

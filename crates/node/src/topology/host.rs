@@ -267,7 +267,7 @@ impl Host {
         if self
             .worker
             .request_queue
-            .submit(Submission { kind: TxnKind::Write, keys, body, is_traced: false }, completion)
+            .submit(Submission { kind: TxnKind::Write, keys, body, is_traced: false, stamp: None }, completion)
         {
             self.worker.handle().coordinator.do_send(Tell(Submitted));
         }

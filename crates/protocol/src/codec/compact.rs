@@ -20,6 +20,7 @@
 //! Writing fails for a value that has no compact form. It is then written in version 1.
 
 mod packed;
+mod pre_accept;
 mod terse;
 
 use super::{DecodeError, PACKED, TERSE};
@@ -387,26 +388,6 @@ structs! {
     InformDurable { durability, ids }
 }
 
-field!(
-    PreAccept,
-    |request, to| {
-        // Such requests are few, and use MessagePack.
-        if request.is_contended {
-            return None;
-        }
-        request.txn.put(to)?;
-        request.coordinator_vote.put(to)?;
-        request.coordinator_deps.put(to)?;
-        terse::put_added(&request.readers, to)
-    },
-    |from| Some(Self {
-        txn: Field::take(from)?,
-        coordinator_vote: Field::take(from)?,
-        coordinator_deps: Field::take(from)?,
-        readers: terse::take_added(from)?,
-        is_contended: false,
-    })
-);
 field!(Txn, |txn, to| terse::put_body(&txn.body, to), |from| terse::take_body(from).map(|body| Self { body }));
 field!(Arc<Omitted>, |omitted, to| omitted.excerpts.put(to), |from| Field::take(from).map(Omitted::new));
 field!(GcWatermarks, |watermarks, to| watermarks.0.put(to), |from| Field::take(from).map(Self));

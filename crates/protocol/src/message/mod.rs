@@ -58,6 +58,7 @@ pub use sync_point::{Close, Closed, Forget, Missed, PERIOD, Period, Recount, Rec
 pub use traced::{TraceEvent, TraceSession};
 
 use crate::route::Scope;
+use crate::stamp::Objection;
 use crate::timestamp::{Ballot, TxnId};
 use serde::{Deserialize, Serialize};
 
@@ -253,6 +254,7 @@ verb_enum! {
         EntriesInspected = 96,
         SnapshotReply = 104,
         Withdrawn = 105,
+        Objection = 106,
     }
 }
 
@@ -349,6 +351,7 @@ impl ReplyVerb {
             }
             Self::RecoverNack(nack) => nack.refusal == RecoverRefusal::Retired,
             Self::PreAcceptNack(_)
+            | Self::Objection(_)
             | Self::ReadOk(_)
             | Self::SplitRead(_)
             | Self::EarlyRead(_)

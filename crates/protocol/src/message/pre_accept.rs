@@ -3,6 +3,7 @@
 use super::EarlyReadStatus;
 use crate::deps::Deps;
 use crate::node_set::NodeSet;
+use crate::stamp::Stamp;
 use crate::timestamp::{Ballot, Timestamp};
 use crate::txn::Txn;
 use serde::{Deserialize, Serialize, Serializer};
@@ -22,13 +23,18 @@ pub struct PreAccept {
     /// Other regions write one of the keys too, so the replica waits for their lower ids. It needs cluster version 6.
     #[serde(default)]
     pub is_contended: bool,
+    /// The stamps of the clients' writes, each with its position in a bundle. They need cluster version 7.
+    #[serde(default)]
+    pub stamps: Vec<(u8, Stamp)>,
 }
 
 impl Serialize for PreAccept {
     /// The fields are encoded by their position, so only the defaults at the end can be left out.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { txn, coordinator_vote, coordinator_deps, readers, is_contended } = self;
-        if *is_contended {
+        let Self { txn, coordinator_vote, coordinator_deps, readers, is_contended, stamps } = self;
+        if !stamps.is_empty() {
+            (txn, coordinator_vote, coordinator_deps, readers, is_contended, stamps).serialize(serializer)
+        } else if *is_contended {
             (txn, coordinator_vote, coordinator_deps, readers, is_contended).serialize(serializer)
         } else if readers.is_empty() {
             (txn, coordinator_vote, coordinator_deps).serialize(serializer)

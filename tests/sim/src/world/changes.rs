@@ -233,7 +233,10 @@ impl World<'_> {
             self.changes.statement_count += 1;
         }
         let request = self.request_for(purpose);
-        self.give_coordinator(node, CoordinatorInput::Begin { request, kind, keys, body, is_traced: false });
+        self.give_coordinator(
+            node,
+            CoordinatorInput::Begin { request, kind, keys, body, is_traced: false, stamp: None },
+        );
     }
 
     pub(super) fn propose(&mut self, node: NodeId, job: Job, Proposal { keys, body }: Proposal) {

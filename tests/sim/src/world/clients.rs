@@ -85,9 +85,9 @@ impl World<'_> {
         let input = match std::mem::take(&mut self.is_next_near) {
             true => {
                 self.unnamed.allow_near_read();
-                CoordinatorInput::BeginNear(request, Submission { kind, keys, body, is_traced })
+                CoordinatorInput::BeginNear(request, Submission { kind, keys, body, is_traced, stamp: None })
             }
-            false => CoordinatorInput::Begin { request, kind, keys, body, is_traced },
+            false => CoordinatorInput::Begin { request, kind, keys, body, is_traced, stamp: None },
         };
         self.give_coordinator(node, input);
     }

@@ -200,7 +200,10 @@ impl World<'_> {
         let body = Operation { number: id, reads: 1 << number_of(&key), appends: 0 }.to_body();
         let request = RequestId(READS | u64::from(number));
         let (kind, keys) = (TxnKind::EphemeralRead, vec![key]);
-        self.give_coordinator(node, CoordinatorInput::Begin { request, kind, keys, body, is_traced: false });
+        self.give_coordinator(
+            node,
+            CoordinatorInput::Begin { request, kind, keys, body, is_traced: false, stamp: None },
+        );
     }
 
     /// Records the response to a read of a listed key. Returns false for any other request.

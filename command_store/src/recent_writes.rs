@@ -1,0 +1,330 @@
+//! The stamped writes that a store has voted for lately, by client and partition.
+//!
+//! Two writes of one client are *rivals* if one repeats the other, or if the older could undo the newer ([`rivalry`]).
+//! A store votes for a write only if each rival that it has voted for is finished, and none of those that took effect is
+//! newer or a repeat. That suffices:
+//!
+//! 1. A write executes only with the votes of a majority of each shard, so some store has voted for both rivals.
+//! 2. That store had applied the first when it voted for the second, so the second executes later.
+//! 3. It has then checked that the second is the newer one, and no repeat.
+//!
+//! The records are kept in memory only. A store that may lack one which matters casts no vote either, so the argument
+//! holds through restarts and evictions. An objection changes no state, and to consensus it is a lost message.
+
+mod rivalry;
+
+use protocol::stamp::{Objection, Stamp, Touches};
+use protocol::{Bytes, Micros, Size, TxnId, invariant};
+use rivalry::{Rivalry, Written};
+use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+use std::ops::Range;
+
+/// How long a record is kept. Drivers give up on a request well before that.
+const RETENTION: Micros = Micros::from_secs(20);
+
+/// The most records, and the most bytes of their touches. Together they take about 20 MiB.
+const RECORDS_MAX: Size = Size::new("recent writes", 1 << 17, 8);
+const TOUCH_BYTES_MAX: usize = 4 << 20;
+
+/// The most clients for which the store knows the newest evicted timestamp.
+const CLIENTS_MAX: Size = Size::new("clients with evicted writes", 4096, 1);
+
+/// How much earlier than the write itself another attempt of it can have been sent, as far as a store looks.
+const SPECULATION_MAX: i64 = 2_000_000;
+
+/// What has become of a recorded write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Outcome {
+    Unfinished,
+    /// It was invalidated, deferred or rejected.
+    NoEffect,
+    /// It has executed, but the store does not know its result.
+    MaybeApplied,
+    Applied,
+}
+
+/// One write at one partition.
+#[derive(Debug)]
+struct Record {
+    client: u64,
+    partition: u64,
+    timestamp: i64,
+    /// The highest timestamp in the chain up to this record. It ends a search early.
+    newest: i64,
+    /// The number of the chain's previous record, which may be evicted. The first one has its own number.
+    previous: u64,
+    /// In cluster time.
+    voted_at: Micros,
+    touches: Bytes,
+    digest: u32,
+    flags: u8,
+    /// Its position in its bundle.
+    member: u8,
+    outcome: Outcome,
+}
+
+impl Record {
+    fn written(&self) -> Written {
+        Written { timestamp: self.timestamp, digest: self.digest, flags: self.flags }
+    }
+}
+
+/// The records of one client at one partition.
+#[derive(Debug)]
+struct Chain {
+    last: u64,
+    unfinished: u32,
+}
+
+/// Why a write gets no vote now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Obstacle {
+    /// A rival in this transaction is unfinished.
+    Awaits(TxnId),
+    Objection(Objection),
+}
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(crate) struct RecentWrites {
+    /// In the order of the votes.
+    records: VecDeque<Record>,
+    /// The number of the first of them.
+    first: u64,
+    touch_bytes: usize,
+    chains: FxHashMap<(u64, u64), Chain>,
+    /// The numbers of the records of each unfinished transaction.
+    unfinished: FxHashMap<TxnId, Range<u64>>,
+    /// When the store voted for the newest evicted record.
+    evicted_through: Micros,
+    /// The highest evicted timestamp of each client.
+    evicted: FxHashMap<u64, i64>,
+    /// Like `evicted_through`, for the clients that are no longer in `evicted`.
+    lost_through: Micros,
+}
+
+impl RecentWrites {
+    /// Whether `id` is recorded and unfinished.
+    pub(crate) fn is_unfinished(&self, id: TxnId) -> bool {
+        !self.unfinished.is_empty() && self.unfinished.contains_key(&id)
+    }
+
+    /// Records the writes of the transaction `id` to the partitions that the store `owns`, or none of them.
+    pub(crate) fn admit(
+        &mut self,
+        id: TxnId,
+        stamps: &[(u8, Stamp)],
+        owns: impl Fn(u64) -> bool,
+        now: Micros,
+    ) -> Result<(), Obstacle> {
+        invariant!(!self.unfinished.contains_key(&id), "a store admits {id} once");
+        self.evict(now);
+        let start = self.end();
+        for (member, stamp) in stamps {
+            for (partition, touches) in stamp.partitions.iter().filter(|(partition, _)| owns(*partition)) {
+                if let Err(obstacle) = self.judge(stamp, *partition, touches, start) {
+                    self.take_back(start);
+                    return Err(obstacle);
+                }
+                self.push(*member, stamp, *partition, touches, now);
+            }
+        }
+        if self.end() > start {
+            self.unfinished.insert(id, start..self.end());
+        }
+        Ok(())
+    }
+
+    /// Sets the outcome of the unfinished records of `id`. `outcome_of` gets the member and the partition.
+    pub(crate) fn finish(&mut self, id: TxnId, outcome_of: impl Fn(u8, u64) -> Outcome) {
+        let Some(numbers) = self.unfinished.get(&id).cloned() else { return };
+        let mut is_finished = true;
+        for number in numbers.start.max(self.first)..numbers.end {
+            let record = &mut self.records[(number - self.first) as usize];
+            if record.outcome != Outcome::Unfinished {
+                continue;
+            }
+            record.outcome = outcome_of(record.member, record.partition);
+            if record.outcome == Outcome::Unfinished {
+                is_finished = false;
+            } else if let Some(chain) = self.chains.get_mut(&(record.client, record.partition)) {
+                chain.unfinished -= 1;
+            }
+        }
+        if is_finished {
+            self.unfinished.remove(&id);
+        }
+    }
+
+    fn end(&self) -> u64 {
+        self.first + self.records.len() as u64
+    }
+
+    /// The records of a chain with their numbers, newest first.
+    fn walk(&self, chain: &Chain) -> impl Iterator<Item = (u64, &Record)> {
+        let at = |number: u64| Some((number, self.records.get(number.checked_sub(self.first)? as usize)?));
+        std::iter::successors(
+            at(chain.last),
+            move |(number, record)| {
+                if record.previous == *number { None } else { at(record.previous) }
+            },
+        )
+    }
+
+    /// Checks one partition of a write. The records from the number `own` on are of earlier members of its bundle.
+    fn judge(&self, stamp: &Stamp, partition: u64, touches: &[u8], own: u64) -> Result<(), Obstacle> {
+        let sent_at = Micros(stamp.sent_at);
+        let is_evicted = || self.evicted.get(&stamp.client).is_some_and(|newest| *newest >= stamp.timestamp);
+        if sent_at < self.lost_through || (sent_at < self.evicted_through && is_evicted()) {
+            return Err(Obstacle::Objection(Objection::TooOld));
+        }
+        let Some(chain) = self.chains.get(&(stamp.client, partition)) else { return Ok(()) };
+        let write = Written { timestamp: stamp.timestamp, digest: stamp.digest, flags: stamp.flags };
+        let mut decoded = None;
+        let mut unfinished = chain.unfinished;
+        let mut awaited = None;
+        let mut objection = None;
+        for (number, record) in self.walk(chain) {
+            if unfinished == 0 && record.newest < stamp.timestamp {
+                break;
+            }
+            let is_unfinished = record.outcome == Outcome::Unfinished;
+            unfinished -= u32::from(is_unfinished);
+            let is_older = record.timestamp < stamp.timestamp;
+            // An older write that has finished, or that runs earlier in the same bundle, is in the right order.
+            let is_in_order = is_older && (!is_unfinished || number >= own);
+            if is_in_order || record.outcome == Outcome::NoEffect || is_of_another_clock(stamp, record) {
+                continue;
+            }
+            let touches = decoded.get_or_insert_with(|| Touches::of(touches));
+            let Some(rivalry) = rivalry::between((write, touches), (record.written(), &record.touches)) else {
+                continue;
+            };
+            if is_unfinished {
+                awaited = awaited.or(Some(number));
+                continue;
+            }
+            objection = objection.max(match rivalry {
+                Rivalry::Repeats => Some(Objection::Repeated),
+                Rivalry::Concurrent if !self.has_other_attempt(chain, stamp) => None,
+                Rivalry::Replaces if record.outcome == Outcome::Applied => return Err(self.replaced(chain, stamp)),
+                _ => Some(Objection::Overtaken),
+            });
+        }
+        match (objection, awaited) {
+            (Some(objection), _) => Err(Obstacle::Objection(objection)),
+            (None, Some(number)) => Err(self.awaiting(number)),
+            (None, None) => Ok(()),
+        }
+    }
+
+    /// A write with the timestamp of one that has been applied may be a new one from a clock that stands still.
+    fn replaced(&self, chain: &Chain, stamp: &Stamp) -> Obstacle {
+        let mut recent = self.walk(chain).take_while(|(_, record)| record.newest >= stamp.timestamp);
+        let is_repeated = recent.any(|(_, record)| {
+            record.timestamp == stamp.timestamp && record.digest == stamp.digest && record.outcome != Outcome::NoEffect
+        });
+        Obstacle::Objection(if is_repeated { Objection::Repeated } else { Objection::Replaced })
+    }
+
+    fn awaiting(&self, number: u64) -> Obstacle {
+        // At most one transaction has the record, so the order of the map does not matter.
+        match self.unfinished.iter().find(|(_, numbers)| numbers.contains(&number)) {
+            Some((id, _)) => Obstacle::Awaits(*id),
+            // The rival is in the same bundle, whose members then run alone.
+            None => Obstacle::Objection(Objection::Unfinished),
+        }
+    }
+
+    /// Whether the client has lately sent the same statement under another timestamp. Its caller may have that result.
+    fn has_other_attempt(&self, chain: &Chain, stamp: &Stamp) -> bool {
+        let since = stamp.timestamp.saturating_sub(SPECULATION_MAX);
+        let mut recent = self.walk(chain).take_while(|(_, record)| record.newest >= since);
+        recent.any(|(_, record)| record.digest == stamp.digest && record.outcome != Outcome::NoEffect)
+    }
+
+    fn push(&mut self, member: u8, stamp: &Stamp, partition: u64, touches: &Bytes, now: Micros) {
+        let number = self.end();
+        let chain = self.chains.entry((stamp.client, partition)).or_insert(Chain { last: number, unfinished: 0 });
+        let previous = std::mem::replace(&mut chain.last, number);
+        chain.unfinished += 1;
+        let newest = self.records.get((previous - self.first) as usize).map_or(i64::MIN, |record| record.newest);
+        self.touch_bytes += touches.len();
+        self.records.push_back(Record {
+            client: stamp.client,
+            partition,
+            timestamp: stamp.timestamp,
+            newest: newest.max(stamp.timestamp),
+            previous,
+            voted_at: now,
+            touches: touches.clone(),
+            digest: stamp.digest,
+            flags: stamp.flags,
+            member,
+            outcome: Outcome::Unfinished,
+        });
+    }
+
+    /// Removes the records from the number `start` on, which were just added.
+    fn take_back(&mut self, start: u64) {
+        while self.end() > start
+            && let Some(record) = self.records.pop_back()
+        {
+            self.touch_bytes -= record.touches.len();
+            let is_first = record.previous == self.end();
+            let Entry::Occupied(mut chain) = self.chains.entry((record.client, record.partition)) else { continue };
+            if is_first {
+                chain.remove();
+            } else {
+                *chain.get_mut() = Chain { last: record.previous, unfinished: chain.get().unfinished - 1 };
+            }
+        }
+    }
+
+    fn evict(&mut self, now: Micros) {
+        let mut had_unfinished = false;
+        while let Some(oldest) = self.records.front()
+            && (oldest.voted_at + RETENTION < now
+                || self.records.len() > RECORDS_MAX.get()
+                || self.touch_bytes > TOUCH_BYTES_MAX)
+            && let Some(record) = self.records.pop_front()
+        {
+            let is_unfinished = record.outcome == Outcome::Unfinished;
+            had_unfinished |= is_unfinished;
+            if let Entry::Occupied(mut chain) = self.chains.entry((record.client, record.partition)) {
+                chain.get_mut().unfinished -= u32::from(is_unfinished);
+                if chain.get().last == self.first {
+                    chain.remove();
+                }
+            }
+            self.first += 1;
+            self.touch_bytes -= record.touches.len();
+            if record.outcome != Outcome::NoEffect {
+                self.note_evicted(&record);
+            }
+        }
+        if had_unfinished {
+            self.unfinished.retain(|_, numbers| numbers.end > self.first);
+        }
+        invariant!(self.chains.len() <= self.records.len(), "each chain has a record");
+    }
+
+    fn note_evicted(&mut self, record: &Record) {
+        if self.evicted.len() >= CLIENTS_MAX.get() && !self.evicted.contains_key(&record.client) {
+            self.evicted.clear();
+            self.lost_through = self.evicted_through;
+        }
+        self.evicted_through = self.evicted_through.max(record.voted_at);
+        let newest = self.evicted.entry(record.client).or_insert(i64::MIN);
+        *newest = record.timestamp.max(*newest);
+    }
+}
+
+/// Whether the record's timestamp is too far ahead for the time that has passed since the write was sent. The record then
+/// comes from another host behind the same address, or from before the client's clock was set back.
+fn is_of_another_clock(stamp: &Stamp, record: &Record) -> bool {
+    let plausible = record.voted_at - Micros(stamp.sent_at) + RETENTION;
+    record.timestamp > stamp.timestamp && record.timestamp.abs_diff(stamp.timestamp) > plausible.0
+}

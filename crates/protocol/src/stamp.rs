@@ -1,0 +1,102 @@
+//! Stamps: what a replica needs to recognise a write that a driver has sent twice, or that arrives after a newer one.
+//!
+//! Cassandra's drivers resend and speculate because its ordinary tables order writes by the driver's timestamp. A
+//! transactional table cannot do that across clients, so the replicas compare only the writes of one client. A stamp is
+//! part of a PreAccept, needs cluster version 7, and is never stored. `command_store/src/recent_writes.rs` has the argument.
+
+mod clock;
+mod touch;
+
+pub use clock::DriverClock;
+pub use touch::{Change, Extent, Touch, Touches};
+
+use crate::bytes::Bytes;
+use crate::key::Key;
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use std::fmt;
+
+/// Describes one write of a client.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Stamp {
+    /// A hash of the client's role, and of its `CLIENT_ID` or else its address.
+    pub client: u64,
+    /// The driver's timestamp, in microseconds. It is compared only with others of the same client.
+    pub timestamp: i64,
+    /// A hash of the statement and its values.
+    pub digest: u32,
+    /// The cluster time in microseconds at which the client sent the write, as its [`DriverClock`] estimates it.
+    pub sent_at: u64,
+    /// The constants of this type that apply.
+    pub flags: u8,
+    /// For each written partition, its [`partition_id`] and its encoded [`Touch`]es. Sorted by id.
+    #[serde(with = "crate::few")]
+    pub partitions: SmallVec<[(u64, Bytes); 2]>,
+}
+
+impl Stamp {
+    /// The write has no condition, no value from a read and no `USING TIMESTAMP`, so it makes its changes whatever is stored.
+    pub const UNCONDITIONAL: u8 = 1;
+    /// The write has a request id. A repeat is harmless, and may make no change.
+    pub const HAS_REQUEST_ID: u8 = 2;
+    /// The write may be acknowledged without running if a newer one has replaced all that it writes. That needs a
+    /// client with an id of its own: two hosts behind one address have two clocks, so their timestamps prove no order.
+    pub const REPLACEABLE: u8 = 4;
+    /// The driver takes a new timestamp for each attempt, and a caller waits for each write. Its equal timestamps are
+    /// therefore no repeats, and its writes that are in flight together have no order.
+    pub const SYNCHRONOUS: u8 = 8;
+
+    /// This stamp for a transaction that may change anything in the partitions `keys`.
+    pub fn on_whole(&self, keys: &[Key]) -> Self {
+        let mut touches = Vec::new();
+        Touch::UNKNOWN.put(&mut touches);
+        let touches = Bytes::from(touches);
+        let mut partitions: SmallVec<_> = keys.iter().map(|key| (partition_id(key), touches.clone())).collect();
+        partitions.sort_unstable_by_key(|(id, _): &(u64, Bytes)| *id);
+        Self { partitions, ..*self }
+    }
+}
+
+/// Names a partition in a stamp. Two partitions have the same id about as rarely as the same token.
+pub fn partition_id(key: &Key) -> u64 {
+    key.routing.token.0.cast_unsigned() ^ u64::from(key.table.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+/// Why a replica casts no vote for a stamped write. If replicas disagree, the greatest objection counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Objection {
+    /// The replica no longer knows all that the client has written since it sent this write.
+    TooOld,
+    /// Another attempt, or another write of the client to the same cells, is unfinished.
+    Unfinished,
+    /// A newer write of the client has replaced all that this [`Stamp::REPLACEABLE`] one writes.
+    Replaced,
+    /// A newer write of the client to the same cells has been applied.
+    Overtaken,
+    /// A write of the client with the same timestamp, statement and values has been applied.
+    Repeated,
+}
+
+impl fmt::Display for Objection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::TooOld => {
+                "the write arrived too late to be checked against the client's newer writes, so this attempt was not \
+                 applied; an earlier attempt may have been"
+            }
+            Self::Unfinished => {
+                "an earlier attempt, or another write of this client to the same cells, is still unfinished, so this \
+                 attempt was not applied; the earlier one may be"
+            }
+            Self::Replaced => "a newer write of this client has replaced all that this one writes",
+            Self::Overtaken => {
+                "a newer write of this client to the same cells came first, so this attempt was not applied; wait for \
+                 a write before you send the next one to its row"
+            }
+            Self::Repeated => {
+                "a write of this client with the same timestamp, statement and values has been applied, so this \
+                 attempt was not; if the driver has resent the write, it took effect once"
+            }
+        })
+    }
+}
