@@ -7,7 +7,7 @@ use crate::reply::Reply;
 use crate::server::Server;
 use crate::system::auth;
 use access::{Access, User, password};
-use cql_txn::roles::{Command, Resource, RoleChange, RoleStatement, Secret};
+use cql_txn::roles::{Command, Permission, Resource, RoleChange, RoleStatement, Secret};
 use cql_txn::{Outcome, Schema, Table};
 use protocol::ClusterVersion;
 use std::rc::Rc;
@@ -64,17 +64,25 @@ pub(crate) async fn run(server: Rc<Server>, user: Option<User>, statement: RoleS
 }
 
 /// Returns the warning for a GRANT or REVOKE on a view. It is no error, because the writers of a table in Cassandra need
-/// MODIFY on its views, so existing scripts grant that.
+/// MODIFY on its views, so existing scripts grant that. A REVOKE of SELECT fails, because the role would go on reading.
 fn check_view(change: &RoleChange, schema: &Schema) -> Result<Option<String>, Error> {
     let (RoleChange::Grant { resource, .. } | RoleChange::Revoke { resource, .. }) = change else { return Ok(None) };
     let Resource::Table(keyspace, name) = resource else { return Ok(None) };
     match schema.table(keyspace, name).and_then(Table::view) {
         Some(view) if view.is_unique() => Err(Error::Invalid(format!("{resource} does not exist"))),
-        Some(view) => Ok(Some(format!(
-            "permissions on {} have no effect; grant or revoke them on its base table {keyspace}.{}",
-            view.title(keyspace),
-            view.base
-        ))),
+        Some(view) => {
+            let text = format!(
+                "permissions on {} have no effect; grant or revoke them on its base table {keyspace}.{}",
+                view.title(keyspace),
+                view.base
+            );
+            match change {
+                RoleChange::Revoke { permissions, .. } if permissions.contains(Permission::Select) => {
+                    Err(Error::Invalid(text))
+                }
+                _ => Ok(Some(text)),
+            }
+        }
         None => Ok(None),
     }
 }
