@@ -54,5 +54,7 @@ class TimedDropTest(OperationsTest):
         for table in ("k.t", "k.q"):
             statement = f"ALTER TABLE {table} DROP late USING TIMESTAMP 5"
             result = self.box.attempt("cql", *nodes.contacts([1]), "--timeout=60", "-e", statement)
-            self.assertEqual(result.returncode, 0, result.stderr)
-            self.assertIn("a node could not be reached", result.stderr)
+            self.assertEqual(result.returncode, 1, result.stderr)
+            self.assertIn("a node cannot be reached", result.stderr)
+            # The column is still there, and open.
+            session.execute(f"UPDATE {table} SET late = 1 WHERE p = 1", host=first)

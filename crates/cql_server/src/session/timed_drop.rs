@@ -6,7 +6,7 @@
 
 use super::Session;
 use crate::backend::{NewTxn, QuorumOptions};
-use crate::error::{Error, Shortfall};
+use crate::error::Error;
 use crate::guessing::safe_to_retry;
 use crate::reply::{Reply, dropped};
 use crate::scan;
@@ -22,13 +22,12 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-/// The numbers of the consistency levels at which a quorum table is scanned.
-const QUORUM: u16 = 4;
+/// The number of the consistency level at which a quorum table is scanned. A write at ONE may be on any replica.
 const ALL: u16 = 5;
 
 const NOT_CLOSED: &str = "before cluster version 5, a value that is written while this statement runs is dropped too";
-const NODE_MISSING: &str =
-    "a node could not be reached; a newer value that only it has, or that it has just accepted, is dropped too";
+const NODE_MISSING: &str = "a node cannot be reached, and may have a newer value of the column; start that node, or \
+                            remove USING TIMESTAMP to drop all values";
 
 /// The coordination of one statement.
 pub(super) struct TimedDrop {
@@ -37,8 +36,6 @@ pub(super) struct TimedDrop {
     timestamp: i64,
     /// Whether the statement may have closed its columns.
     has_closed: bool,
-    /// Whether some node has had no part in the check.
-    lacks_node: bool,
 }
 
 /// The keyspace, the table and the existing columns whose values `ddl` would drop, if there are any.
@@ -76,7 +73,7 @@ impl Session {
             return None;
         }
         let server = Rc::clone(&self.server);
-        Some(Box::new(TimedDrop { server, ddl: ddl.clone(), timestamp, has_closed: false, lacks_node: false }))
+        Some(Box::new(TimedDrop { server, ddl: ddl.clone(), timestamp, has_closed: false }))
     }
 }
 
@@ -85,12 +82,7 @@ impl TimedDrop {
     pub(super) fn submit(mut self: Box<Self>, mut reply: Reply, txn: NewTxn) {
         drop(spawn_local(async move {
             match self.run(&mut reply, txn).await {
-                Ok(result) => {
-                    if self.lacks_node {
-                        reply.warn(NODE_MISSING.to_owned());
-                    }
-                    reply.deliver_result(result);
-                }
+                Ok(result) => reply.deliver_result(result),
                 Err(error) => {
                     self.reopen(&mut reply).await;
                     reply.deliver_error(&error);
@@ -100,6 +92,9 @@ impl TimedDrop {
     }
 
     async fn run(&mut self, reply: &mut Reply, txn: NewTxn) -> Result<TxnResult, Error> {
+        if self.server.backend().nodes().iter().any(|node| !node.is_up) {
+            return Err(safe_to_retry(NODE_MISSING));
+        }
         // An old migration that runs again must not stop the writes to a column that is in use.
         self.check(reply).await?;
         if self.server.backend().cluster_version() < ClusterVersion::V5 {
@@ -110,7 +105,9 @@ impl TimedDrop {
         let scanned = self.announce(reply, DropStep::Close).await?;
         let (sender, receiver) = oneshot::channel();
         self.server.backend().is_schema_everywhere(scanned, Box::new(move |is_known| _ = sender.send(is_known)));
-        self.lacks_node = receiver.await != Ok(true);
+        if receiver.await != Ok(true) {
+            return Err(safe_to_retry(NODE_MISSING));
+        }
         self.check(reply).await?;
         self.take(reply, DropStep::Finish { scanned, micros: self.timestamp }).await
     }
@@ -146,18 +143,13 @@ impl TimedDrop {
     }
 
     /// Fails if a column has a newer value.
-    async fn check(&mut self, reply: &mut Reply) -> Result<(), Error> {
+    async fn check(&self, reply: &mut Reply) -> Result<(), Error> {
         let schema = self.server.backend().schema();
         let Some((keyspace, table, columns)) = subject(&self.ddl, &schema) else { return Ok(()) };
         let newest = Vec::from_iter(columns.iter().map(|name| format!("max(maxwritetime({}))", quote_name(name))));
         let text = format!("SELECT {} FROM {}.{}", newest.join(", "), quote_name(keyspace), quote_name(&table.name));
-        // A write at ONE may be on any replica.
-        let mut rows = self.scan(reply, &schema, &text, ALL).await;
-        if matches!(rows, Err(Error::TooFewReplicas { kind: Shortfall::Unavailable, .. })) {
-            self.lacks_node = true;
-            rows = self.scan(reply, &schema, &text, QUORUM).await;
-        }
-        for (column, newest) in columns.iter().zip(rows?.into_iter().flatten()) {
+        let rows = self.scan(reply, &schema, &text).await?;
+        for (column, newest) in columns.iter().zip(rows.into_iter().flatten()) {
             let newest = newest.and_then(|bytes| bytes.try_into().ok()).map(i64::from_be_bytes);
             if newest.is_some_and(|newest| newest > self.timestamp) {
                 return Err(Error::Invalid(format!(
@@ -170,14 +162,14 @@ impl TimedDrop {
         Ok(())
     }
 
-    async fn scan(&self, reply: &mut Reply, schema: &Schema, text: &str, consistency: u16) -> Result<Vec<Row>, Error> {
+    async fn scan(&self, reply: &mut Reply, schema: &Schema, text: &str) -> Result<Vec<Row>, Error> {
         let server = &self.server;
         let version = server.backend().cluster_version();
         let select = server.statements().text(text, None, Target { schema, version })?;
         let Plan::Language(read) = select.plan() else { return Err(internal()) };
         let paging = Paging { page: Page::default(), text, bytes_max: server.config().result_max_bytes };
         let scan = read.scan(&[], Some(&server.moment()), schema, paging, version)?.ok_or_else(internal)?;
-        let quorum = QuorumOptions { consistency, ..QuorumOptions::default() };
+        let quorum = QuorumOptions { consistency: ALL, ..QuorumOptions::default() };
         reply.quorum = (read.storage() != Storage::Accord).then_some(quorum);
         let rows = scan::rows(server, &select, reply, scan).await;
         reply.quorum = None;
