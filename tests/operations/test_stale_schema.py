@@ -110,8 +110,13 @@ class StaleSchemaTest(OperationsTest):
             relay(nodes, 3, peer, is_open)
             relay(nodes, peer, 3, is_open)
         self.start(nodes.start())
+        nodes.cql(f"CREATE KEYSPACE single {replication(1)}; CREATE TABLE single.t (p int PRIMARY KEY, v int)")
         is_open.clear()
         self.through_first_node(CHANGES)
+        # Node 3 is the only replica of some partitions, and goes on writing them.
+        bypassed = ["ALTER TABLE single.t WITH default_time_to_live = 9", "ALTER TABLE single.t ALTER v CHECK v > 0"]
+        for text in [*bypassed, "TRUNCATE single.t"]:
+            self.assert_fails(1, "is committed, but", "cql", *nodes.contacts([1]), "--timeout=60", "-e", text)
 
         def warnings_of_a_local_write() -> list[str]:
             statement = SimpleStatement("DELETE FROM k.quorum WHERE p = 2", consistency_level=ConsistencyLevel.ONE)
@@ -125,3 +130,4 @@ class StaleSchemaTest(OperationsTest):
         inserts = {table: self.insert(table) for table in TABLES}
         is_open.set()
         self.assert_new_settings(inserts)
+        self.through_first_node("; ".join(bypassed))

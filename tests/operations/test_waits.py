@@ -8,7 +8,7 @@ from signal import SIGSTOP
 from threading import Event
 from typing import Any
 
-from cassandra import DriverException
+from cassandra import DriverException, WriteTimeout
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
 from cassandra.policies import HostFilterPolicy, RoundRobinPolicy
 
@@ -72,13 +72,14 @@ class WaitsTest(OperationsTest):
         self.assertFalse(created.response_future.warnings)
         session.execute("CREATE UNIQUE INDEX ON well.t (w)")
         wait_until("the index is built", is_built)
-        self.assertIn("not all live nodes", str(session.execute("TRUNCATE blocked.plain").response_future.warnings))
+        self.assertRaisesRegex(WriteTimeout, "is committed", session.execute, "TRUNCATE blocked.plain")
         change("DROP MATERIALIZED VIEW well.by_v")
         change("UPDATE well.t SET v = 2 WHERE k = 1")
         change("TRUNCATE well.plain")
 
         # A move that waits for the node has it fenced sooner than a test could fill the journals.
-        session.execute(f"ALTER KEYSPACE blocked {replication(3)}")
+        with suppress(WriteTimeout):
+            session.execute(f"ALTER KEYSPACE blocked {replication(3)}")
         wait_until("the truncated rows are erased after the fencing", lambda: not stores_row())
 
     def test_a_large_row_that_keeps_changing_is_moved_and_rebuilt(self) -> None:

@@ -474,6 +474,11 @@ pub trait Backend: 'static {
         true
     }
 
+    /// Whether the nodes that are down or cut off are a quorum of some shard of a replication group.
+    fn has_absent_quorum(&self, _group: u8) -> bool {
+        false
+    }
+
     /// All nodes, this one included.
     fn nodes(&self) -> Vec<NodeInfo>;
 

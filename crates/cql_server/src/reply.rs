@@ -17,7 +17,7 @@ use crate::snapshots::SnapshotUse;
 use crate::statement::{Plan, Statement};
 use crate::statistics::Meter;
 use crate::traces::{TraceDetails, Traced};
-use cql_txn::{Bound, CELL_BYTES, Ddl, Outcome, Projection, Scanned, TxnResult, decode_result};
+use cql_txn::{Bound, CELL_BYTES, Ddl, Outcome, Projection, Scanned, Storage, TableChange, TxnResult, decode_result};
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -28,6 +28,9 @@ use tokio::task::{AbortHandle, spawn_local};
 
 /// How long rows are still computed for a client that has closed its side of the connection.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(2);
+
+const BYPASSED: &str = "the change is committed, but a quorum of the table's replicas cannot be reached, and may go on \
+                        writing with the old options or constraints; repeat the statement once they are back";
 
 /// The pending response to a request. If dropped unanswered, it tells the client that the outcome is unknown.
 pub(crate) struct Reply {
@@ -296,10 +299,11 @@ impl Reply {
                     None => self.fail(&Error::Server("internal error: rows without result columns".into())),
                 }
             }
-            Outcome::Schema(change, version) => match SchemaChange::of_statement(&change, self.statement.ddl()) {
-                Some(change) => self.await_agreement(change, version),
-                None => self.send(put_void),
-            },
+            // A statement that changes nothing waits too, because it may repeat one that is not yet in force.
+            Outcome::Schema(change, version) => {
+                let event = SchemaChange::of_statement(&change, self.statement.ddl());
+                self.await_agreement(change.keyspace, event, version);
+            }
             Outcome::Rejected(error) => self.fail(&error.into()),
             _ => self.fail(&Error::Server("this build does not support the transaction's result kind".into())),
         }
@@ -356,16 +360,15 @@ impl Reply {
         self.send_error(error);
     }
 
-    /// Responds once all live nodes have the new schema, or with a warning after the agreement timeout.
-    fn await_agreement(self, change: SchemaChange, version: u64) {
-        let keyspace = change.keyspace.clone();
+    /// Responds once the schema is in force, or with an error after the agreement timeout.
+    fn await_agreement(self, keyspace: String, change: Option<SchemaChange>, version: u64) {
         let server = Rc::clone(&self.server);
         let waiting = Rc::new(RefCell::new(Some(PendingAgreement { reply: self, change, timer: None })));
         let agreed = Rc::clone(&waiting);
         let finish = move || {
             let waiting = agreed.borrow_mut().take();
             if let Some(waiting) = waiting {
-                waiting.finish(None);
+                waiting.succeed();
             }
         };
         server.backend().when_schema_agreed(version, Some(keyspace), Box::new(finish));
@@ -378,9 +381,7 @@ impl Reply {
             tokio::time::sleep(timeout).await;
             let waiting = late.borrow_mut().take();
             if let Some(waiting) = waiting {
-                let text =
-                    format!("schema version {version} is committed, but not all live nodes had it after {timeout:?}");
-                waiting.finish(Some(text));
+                waiting.time_out(version, timeout);
             }
         });
         if let Some(waiting) = waiting.borrow_mut().as_mut() {
@@ -476,23 +477,51 @@ impl Drop for Reply {
 /// A committed DDL statement that is waiting for schema agreement.
 struct PendingAgreement {
     reply: Reply,
-    change: SchemaChange,
+    /// `None` if the statement has changed nothing.
+    change: Option<SchemaChange>,
     timer: Option<AbortHandle>,
 }
 
 impl PendingAgreement {
-    fn finish(mut self, warning: Option<String>) {
-        if let Some(timer) = self.timer.take().filter(|_| warning.is_none()) {
+    fn succeed(mut self) {
+        if let Some(timer) = self.timer.take() {
             timer.abort();
         }
         self.reply.server.announce_schema();
-        self.reply.warnings.extend(warning);
+        if self.may_be_bypassed() {
+            return self.reply.deliver_error(&Error::WriteTimeout(BYPASSED.to_owned()));
+        }
+        let Some(change) = self.change else { return self.reply.send(put_void) };
         // TRUNCATE runs as DDL, but clients expect a Void result.
         if matches!(self.reply.statement.ddl(), Some(Ddl::Truncate { .. })) {
             return self.reply.send(put_void);
         }
-        let change = self.change;
         self.reply.send(|body| put_schema_change(body, &change));
+    }
+
+    /// Whether nodes that lack the statement's options or constraint could commit writes to its table among themselves.
+    /// They serve without a lease, so that a region which is cut off keeps its own keyspaces.
+    fn may_be_bypassed(&self) -> bool {
+        let Some(Ddl::AlterTable {
+            keyspace, name, change: TableChange::With { .. } | TableChange::Check { .. }, ..
+        }) = self.reply.statement.ddl()
+        else {
+            return false;
+        };
+        let backend = self.reply.server.backend();
+        let schema = backend.ordinary_schema();
+        let Some(table) = schema.table(keyspace, name) else { return false };
+        table.storage() == Storage::Accord && backend.has_absent_quorum(schema.keyspaces[keyspace].group_of(table))
+    }
+
+    /// A success would be wrong: replicas that are cut off may still serve the rows of a truncated table.
+    fn time_out(self, version: u64, timeout: Duration) {
+        self.reply.server.announce_schema();
+        self.reply.deliver_error(&Error::WriteTimeout(format!(
+            "schema version {version} is committed, but after {timeout:?} some nodes may still use an older one, or \
+             serve a dropped or truncated table; see `accordd status`. To wait again, repeat the statement, with \
+             IF EXISTS or IF NOT EXISTS where it takes one"
+        )));
     }
 }
 

@@ -184,17 +184,19 @@ fn registered_clients_receive_status_events() {
 }
 
 #[test]
-fn schema_statement_answers_with_a_warning_when_nodes_lag() {
+fn a_schema_statement_and_its_repetition_fail_while_nodes_lag() {
     let config = PortConfig { schema_agreement_timeout: Duration::from_millis(5), ..PortConfig::default() };
     with_port(config, async |port| {
         let mut client = Client::started(&port, 4).await;
         port.node.set_agrees(false);
-        let answer = client.query(KEYSPACE).await;
-        assert_eq!((answer.opcode, answer.flags), (opcode::RESULT, flag::WARNINGS));
-        let mut reader = Reader::new(&answer.body);
-        let warnings = reader.string_list("warnings").expect("warnings");
-        assert!(warnings[0].contains("schema version 1"), "{warnings:?}");
-        assert_eq!(reader.i32("kind"), Ok(5));
+        let repeated = KEYSPACE.replace("KEYSPACE", "KEYSPACE IF NOT EXISTS");
+        for text in [KEYSPACE, &repeated] {
+            let (code, message) = client.query(text).await.error();
+            assert_eq!(code, crate::Error::WriteTimeout(String::new()).code());
+            assert!(message.contains("schema version 1 is committed"), "{message}");
+        }
+        port.node.set_agrees(true);
+        assert_eq!(client.query(&repeated).await.kind(), 1);
     });
 }
 

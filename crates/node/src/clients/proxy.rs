@@ -355,6 +355,15 @@ impl Backend for NodeProxy {
         feed::coverage::suffices_in(topology, group, &up, &protocol::NoHooks)
     }
 
+    fn has_absent_quorum(&self, group: u8) -> bool {
+        let cluster = self.view.cluster.load();
+        cluster.topology.shards_in(protocol::Range::whole(group)).any(|(_, shard)| {
+            let replicas = &shard.latest().current;
+            let absent = replicas.voters().iter().filter(|node| !self.view.presence.counts_on(*node)).count();
+            absent >= protocol::quorum::slow_quorum(replicas.nodes.len())
+        })
+    }
+
     fn nodes(&self) -> Vec<NodeInfo> {
         self.view.nodes()
     }
