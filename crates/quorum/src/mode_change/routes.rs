@@ -10,6 +10,11 @@ use quorum_protocol::{Run, RunStep};
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 
+/// In two legs, the batch would stay partly applied if the second one failed.
+const CANNOT_BE_LOGGED: &str = "a logged batch that writes a partition of a quorum table cannot also read a transactional \
+    or converted one, as it must for a list edit by index or value, or for a decimal clustering column; use BEGIN \
+    UNLOGGED BATCH, or separate statements";
+
 /// Where a partition is served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Route {
@@ -149,18 +154,19 @@ impl Routed {
 
     /// The next leg. The previous one must have succeeded.
     ///
-    /// A logged batch has one leg if possible. Otherwise the unconverted partitions go first, so that a batch does not
-    /// wait for one frozen range after another.
+    /// A logged batch has one leg, or is refused. For other writes the unconverted partitions go first, so that they do
+    /// not wait for one frozen range after another.
     pub fn next_leg(&mut self, routes: &Routes) -> Leg {
         let route_of = |(key, is_left): (&Key, &bool)| is_left.then(|| routes.of_key(key));
         let left = Vec::from_iter(self.keys.iter().zip(&self.is_left).map(route_of));
         let is_mixed = left.iter().any(|route| *route != left[0]);
-        if self.is_logged
-            && is_mixed
-            && !left.contains(&None)
-            && let Some(leg) = self.whole(routes)
-        {
-            return leg;
+        if self.is_logged && is_mixed {
+            if let Some(leg) = self.whole(routes) {
+                return leg;
+            }
+            if left.contains(&Some(Route::Quorum)) {
+                return Leg::Answer(CqlSemantics.refuse(CANNOT_BE_LOGGED).result);
+            }
         }
         if !self.is_write && is_mixed {
             // A SELECT whose attempt at all its partitions is refused reads them one by one.
