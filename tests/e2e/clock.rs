@@ -327,7 +327,7 @@ async fn a_cluster_whose_journals_are_a_day_ahead_starts_and_moves() {
 }
 
 #[tokio::test]
-async fn a_node_that_starts_without_a_majority_starts_no_ttl_and_warns_its_readers() {
+async fn a_node_that_starts_without_a_majority_shows_no_expired_value_and_starts_no_ttl() {
     let mut processes = Processes::prepare_with("clock-alone", 3, |_| {});
     processes.start_all().await;
     let connection = processes.connect(0).await;
@@ -341,14 +341,10 @@ async fn a_node_that_starts_without_a_majority_starts_no_ttl_and_warns_its_reade
     processes.wait_until(|| processes.log(0).contains("does not know the time")).await;
     let connection = processes.connect(0).await;
     let send = async |text: &str| connection.query(text, &[], &RequestOptions::default()).await;
-    let mut id = 0;
-    while let Err(error) = send(&format!("INSERT INTO k.t (id, v) VALUES ({id}, 600)")).await {
-        id += 1;
-        assert!(id < 100, "the node serves no partition: {error}");
-    }
-    let read = send(&format!("SELECT v FROM k.t WHERE id = {id}")).await.expect("the node is the only replica");
-    assert!(read.warnings[0].contains("values that have expired"), "{:?}", read.warnings);
+    let id = 0;
     let expiring = [
+        format!("SELECT v FROM k.t WHERE id = {id}"),
+        format!("INSERT INTO k.t (id, v) VALUES ({id}, 600) IF NOT EXISTS"),
         format!("UPDATE k.t USING TTL 600 SET v = 600 WHERE id = {id}"),
         format!("INSERT INTO k.d (id, v) VALUES ({id}, 1) IF NOT EXISTS"),
         format!(
@@ -358,7 +354,7 @@ async fn a_node_that_starts_without_a_majority_starts_no_ttl_and_warns_its_reade
     ];
     for text in &expiring {
         let error = send(text).await.expect_err(text).to_string();
-        assert!(error.contains("cannot start a TTL"), "{error}");
+        assert!(error.contains("does not know the time"), "{error}");
     }
 
     processes.start(1);

@@ -2,6 +2,7 @@
 
 import subprocess
 import uuid
+from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
 from typing import Any
@@ -74,7 +75,7 @@ class InteractiveTest(OperationsTest):
             self.a_long_transaction_sees_the_unique_values_that_it_has_taken_and_freed,
             self.rows_that_depend_on_the_time_of_commit_are_refused,
             self.nothing_before_commit_tells_of_rows_that_the_role_may_not_read,
-            self.the_released_helper_works_and_is_warned_once,
+            self.the_released_helper_is_refused_because_it_may_speculate,
             self.the_released_helper_loses_no_update_to_a_late_error,
             self.the_released_helper_learns_that_its_body_has_committed,
         ):
@@ -94,7 +95,8 @@ class InteractiveTest(OperationsTest):
     def only_commit_takes_a_request_id(self) -> None:
         request_id = {"accord.request_id": uuid.UUID(int=1).bytes}
         payload = {STATE: after(self.admin, ADD).state} | request_id
-        for text, sent in ((READ, payload), ("BEGIN", {STATE: b""} | request_id), (ADD, payload)):
+        start = {STATE: b"", "accord.no_speculation": b"1"}
+        for text, sent in ((READ, payload), ("BEGIN", start | request_id), (ADD, payload)):
             response = self.admin.execute(text, custom_payload=sent).response_future
             self.assertIn("only COMMIT", str(response.warnings))
         self.assertEqual(self.value(), 0)
@@ -168,16 +170,23 @@ class InteractiveTest(OperationsTest):
         after(app, blind, READ).commit()
         self.assertRaisesRegex(InvalidRequest, "conflict", stale.rollback)
 
-    def the_released_helper_works_and_is_warned_once(self) -> None:
-        session = self.connect("admin")
-        with self.assertNoLogs("cassandra.protocol"):
-            after(session, ADD).commit()
-        texts = (ADD, "SELECT key FROM system.local", READ)
-        with self.assertLogs("cassandra.protocol") as logs:
-            for _ in range(2):
-                released_helper()["transact"](session, lambda txn: [txn.execute(text) for text in texts])
-        self.assertEqual(["speculative execution" in line for line in logs.output], [True])
-        self.assertEqual(self.value(), 3)
+    def the_released_helper_is_refused_because_it_may_speculate(self) -> None:
+        transact = released_helper()["transact"]
+        with self.assertRaisesRegex(InvalidRequest, "accord.no_speculation"):
+            transact(self.admin, lambda txn: txn.execute(ADD))
+        self.assertEqual(self.value(), 0)
+
+    def transact_with_released_helper(self, body: Callable[[Transaction], object]) -> None:
+        """Lets its transactions start, as a node of 0.6.0 does."""
+        execute = self.admin.execute
+
+        def starting(statement: Any, *values: Any, **options: Any) -> Any:
+            if statement == "START TRANSACTION":
+                options["custom_payload"] = options["custom_payload"] | {"accord.no_speculation": b"1"}
+            return execute(statement, *values, **options)
+
+        with patch.object(self.admin, "execute", starting):
+            released_helper()["transact"](self.admin, body)
 
     def the_released_helper_loses_no_update_to_a_late_error(self) -> None:
         execute = self.admin.execute
@@ -199,12 +208,12 @@ class InteractiveTest(OperationsTest):
             txn.execute("UPDATE t SET v = %s WHERE p = 1", [txn.execute(READ).one().v + 1])
 
         with patch.object(self.admin, "execute", with_late_error):
-            released_helper()["transact"](self.admin, increment)
+            self.transact_with_released_helper(increment)
         self.assertEqual(self.value(), 3)
 
     def the_released_helper_learns_that_its_body_has_committed(self) -> None:
         def transact(*texts: str) -> None:
-            released_helper()["transact"](self.admin, lambda txn: [txn.execute(text) for text in texts])
+            self.transact_with_released_helper(lambda txn: [txn.execute(text) for text in texts])
 
         transact(ADD, "/* a */ COMMIT")
         self.assertRaisesRegex(InvalidRequest, "already committed", transact, ADD, "-- a\nCOMMIT", ADD)

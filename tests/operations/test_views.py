@@ -251,7 +251,7 @@ class ViewTest(OperationsTest):
             self.assertIn('"private"', detail)
         self.assertRaises(Unauthorized, app.execute, "SELECT * FROM k.by_g WHERE g = 1")
 
-        payload = {STATE: b""}
+        payload = {STATE: b"", "accord.no_speculation": b"1"}
         for text in ("START TRANSACTION", "DELETE FROM k.t WHERE p = 1"):
             payload = admin.execute(text, custom_payload=payload).response_future.custom_payload
         self.assertRaises(Unauthorized, app.execute, "COMMIT", custom_payload=payload)

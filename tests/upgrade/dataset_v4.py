@@ -42,7 +42,8 @@ def create(session: Session, factor: int) -> None:
 def interact(session: Session, state: bytes, *statements: str) -> bytes:
     """Runs statements of an interactive transaction, and returns its last state."""
     for statement in statements:
-        response = session.execute(statement, custom_payload={STATE: state}).response_future
+        payload = {STATE: state, "accord.no_speculation": b"1"}
+        response = session.execute(statement, custom_payload=payload).response_future
         state = (response.custom_payload or {}).get(STATE, state)
     return state
 

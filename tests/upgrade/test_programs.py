@@ -23,7 +23,8 @@ STATEMENTS = (
 
 
 def execute(session: Session, text: str) -> None:
-    session.execute(text, custom_payload={"accord.transaction": b""} if text.startswith("START") else None)
+    start = {"accord.transaction": b"", "accord.no_speculation": b"1"}
+    session.execute(text, custom_payload=start if text.startswith("START") else None)
 
 
 @only_if(RELEASED_VERSION == 3)

@@ -306,12 +306,6 @@ impl Prepared {
         storages.find(|storage| *storage != Storage::Accord).unwrap_or(Storage::Accord)
     }
 
-    /// Whether a value that it writes may get a TTL, from a USING clause or from the table's default.
-    pub fn may_set_ttl(&self) -> bool {
-        self.template.writes.iter().any(crate::template::WriteUse::may_set_ttl)
-            || self.template.logic.plan.statements.iter().any(|statement| statement.ttl.is_some())
-    }
-
     /// Whether one of its writes has USING TIMESTAMP.
     pub fn sets_timestamp(&self) -> bool {
         self.template.writes.iter().any(|write| write.times.timestamp.is_some())

@@ -65,11 +65,6 @@ pub(crate) enum OperandUse {
 }
 
 impl WriteUse {
-    pub(crate) fn may_set_ttl(&self) -> bool {
-        let has_ttl = self.times.ttl.is_some() || self.times.default_ttl != 0;
-        has_ttl && matches!(self.kind, WriteKind::Insert | WriteKind::Update)
-    }
-
     pub(super) fn selects_nothing(&self, partition: &PartitionUse, values: &[Value<'_>]) -> Result<bool, Error> {
         Ok(partition.is_empty(values)? || self.rows.is_empty(values)?)
     }

@@ -50,7 +50,7 @@ use cql_wire::compression::Compression;
 use handshake::{Stage, put_supported};
 use limits::Regime;
 use protocol::TxnKind;
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -102,7 +102,6 @@ pub(crate) struct Session {
     metadata: ClientMetadata,
     /// Started with the current request.
     meter: Meter,
-    has_warned_of_speculation: Cell<bool>,
     /// When a block after EXPLAIN arrived without its end, so that its other statements may follow singly.
     split_explain: Option<Instant>,
     /// Whether the client has failed to start a transaction, and has not ended it since.
@@ -149,7 +148,6 @@ impl Session {
             meter: Meter::default(),
             split_explain: None,
             has_failed_start: false,
-            has_warned_of_speculation: Cell::new(false),
         }
     }
 
@@ -422,7 +420,7 @@ impl Session {
         kind: TxnKind,
         bytes: usize,
     ) -> Result<Reply, Error> {
-        let warning = old_time::check(self.server.backend(), statement, reply_options, kind)?;
+        old_time::check(self.server.backend(), statement, kind)?;
         let own = statement.weight();
         let bytes = if own >= HEAVY_STATEMENT_BYTES { bytes + own } else { bytes };
         let weight = Weight { bytes, returns_rows: statement.columns().is_some() };
@@ -430,9 +428,6 @@ impl Session {
         let running = self.start_request(Phase::Acting)?;
         let mut reply =
             Reply::new((Rc::clone(&self.server), permit), running, Arc::clone(statement), reply_options, kind);
-        if let Some(warning) = warning {
-            reply.warn(warning);
-        }
         if self.is_schema_unconfirmed && kind == TxnKind::Write {
             reply.is_schema_unconfirmed = true;
             reply.warn(SCHEMA_IS_UNCONFIRMED.to_owned());

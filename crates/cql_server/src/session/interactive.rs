@@ -222,10 +222,10 @@ impl Session {
         if matches!(statement.plan(), Plan::Control(Control::StartReadOnly)) {
             return self.start_read_only(statement, sent, reply_options);
         }
+        self.refuse_speculation(reply_options.asked)?;
         let state = Transaction::start(self.server.moment().random).encode()?;
         let mut reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;
         reply.carry_state(state);
-        self.warn_of_speculation(&mut reply, reply_options.asked);
         if reply_options.asked.request_id.is_some() {
             reply.warn(ID_BELONGS_TO_COMMIT.to_owned());
         }

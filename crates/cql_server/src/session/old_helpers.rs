@@ -7,11 +7,11 @@ use super::Session;
 use crate::envelope::{Header, Prefix, flag};
 use crate::error::Error;
 use crate::payload::{self, CONFLICT, RequestOptions, TRANSACTION_KEY};
-use crate::reply::Reply;
 use crate::wire::Reader;
 
 /// With speculative execution, the Python driver replaces the payload of a result by that of a later error. If the error
-/// had none, the helper would keep its previous state, and COMMIT would not check the read.
+/// had none, the helper would keep its previous state, and COMMIT would not check the read. A node of
+/// 0.6.0 may have started such a transaction.
 pub(crate) const LOST_STATE: &[u8] = b"lost";
 
 /// The helpers pass on a COMMIT that starts with a comment. If its response had no state, they would then report that
@@ -19,9 +19,9 @@ pub(crate) const LOST_STATE: &[u8] = b"lost";
 pub(super) const COMMITTED_STATE: &[u8] = b"committed";
 
 /// A later result replaces the payload too. Each execution goes to another node, so no node can notice that.
-const SPECULATION_WARNING: &str = "with speculative execution, the Python driver may return the rows of one response \
-    with the state of another, and an interactive transaction then loses updates; use the helper of accordd 0.5.0 or \
-    later, or mark none of its statements as idempotent and send the payload key accord.no_speculation";
+const MAY_SPECULATE: &str = "with speculative execution, the Python driver may return the rows of one response with the \
+    state of another, and an interactive transaction then loses updates; use the package accordd, or mark none of the \
+    transaction's statements as idempotent and send the payload key accord.no_speculation";
 
 pub(super) fn starts_with_comment(text: &str) -> bool {
     text.trim_start().starts_with(['/', '-'])
@@ -48,14 +48,12 @@ impl Session {
             && self.client.state().options.get("DRIVER_NAME").is_some_and(|name| name.ends_with("Python Driver"))
     }
 
-    /// Warns once for each connection, because the driver logs every warning.
-    pub(super) fn warn_of_speculation(&self, reply: &mut Reply, asked: RequestOptions) {
-        if self.may_mix_responses(asked) && !self.has_warned_of_speculation.replace(true) {
-            reply.warn(SPECULATION_WARNING.to_owned());
-        }
+    /// Call it for START TRANSACTION.
+    pub(super) fn refuse_speculation(&self, asked: RequestOptions) -> Result<(), Error> {
+        if self.may_mix_responses(asked) { Err(Error::Invalid(MAY_SPECULATE.into())) } else { Ok(()) }
     }
 
-    /// The prefix of the error for a request that is refused before it has a [`Reply`].
+    /// The prefix of the error for a request that is refused before it has a [`crate::reply::Reply`].
     pub(super) fn error_prefix(&self, header: &Header, body: &[u8], error: &Error) -> Prefix<'static> {
         if header.flags & flag::PAYLOAD != 0
             && let Ok((asked, Some(_))) = payload::read(&mut Reader::new(body))
