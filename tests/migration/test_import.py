@@ -177,10 +177,10 @@ class ImportTest(MigrationTest):
             "Rows that differ: 11.",
         ):
             self.assertIn(difference, listed)
-        refused = await self.command(3, *only, "--verify", "--repair", "--expiry-tolerance=0s")
+        refused = await self.command(3, *only, "--verify", "--repair", "--yes", "--expiry-tolerance=0s")
         self.assertIn("newer: d.t (p = 0, c = 6): the target has a write from 7, and the source's last write", refused)
         self.assertIn("newer: d.n (p = ", refused)
-        repaired = await self.command(3, *only, "--verify", "--repair", "--overwrite-newer")
+        repaired = await self.command(3, *only, "--verify", "--repair", "--yes", "--overwrite-newer")
         self.assertRegex(repaired, r"Rows deleted: 3\..*\n.*Repaired: 7. Rows that differ: 1\.")
         self.assertIn("differs: d.t (p = 0, c = 6): v: the source has 6 (written at 5), the target 66", repaired)
         await self.source.run("UPDATE d.t USING TIMESTAMP 7 SET v = 66 WHERE p = 0 AND c = 6")

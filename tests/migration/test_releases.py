@@ -8,7 +8,7 @@ from ..launcher import TIMEOUT_S
 from .application import number
 from .support import ONE_COPY, MigrationTest
 
-REPAIR = ("--verify", "--repair")
+REPAIR = ("--verify", "--repair", "--yes")
 
 
 class ReleaseTest(MigrationTest):

@@ -75,6 +75,9 @@ class ImportTest(OperationsTest):
         source.cql(
             "DELETE FROM k.t WHERE p = 2; UPDATE k.t SET v = 2 WHERE p = 1; UPDATE k.n SET n = n + 1 WHERE p = 1"
         )
+        self.assert_fails(2, "(?s)DELETE 1 rows.*Pass --yes", *repair)
+        self.assertEqual(target.cql("SELECT v FROM k.t"), ["1", "1"])
+        repair.append("--yes")
         self.assertRegex(self.box.run(*repair), r"Rows deleted: 1\..*\n.*Repaired: 2. Rows that differ: 0\.")
 
         target.cql(

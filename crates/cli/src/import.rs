@@ -17,8 +17,13 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    let ask: Ask<'_> = &|consequence| args.confirm.require_answer(consequence, "Continue?").is_ok();
-    match super::runtime()?.block_on(::import::run(&args.import, args.confirm.would_ask().then_some(ask))) {
+    let ask: Ask<'_> = &|consequence| {
+        args.confirm.require_answer(consequence, "Continue?").map_err(|error| match error {
+            Error::Config(message) => ::import::Error::Usage(message),
+            Error::Failed(message) => ::import::Error::Failed(message),
+        })
+    };
+    match super::runtime()?.block_on(::import::run(&args.import, (!args.confirm.yes).then_some(ask))) {
         Ok(Outcome::Complete) => Ok(super::OK),
         Ok(Outcome::Incomplete) => Ok(INCOMPLETE),
         Err(::import::Error::Usage(message)) => Err(Error::Config(message)),

@@ -40,8 +40,8 @@ mod views;
 pub use args::Args;
 pub use run::run;
 
-/// Shows the operator the consequence of a step, and returns whether to go on.
-pub type Ask<'a> = &'a dyn Fn(&str) -> bool;
+/// Shows the operator the consequence of a step, and fails unless it is confirmed.
+pub type Ask<'a> = &'a dyn Fn(&str) -> Result<(), Error>;
 
 /// How a run ended that had no error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -326,8 +326,8 @@ async fn repair(
     let mut preview = None;
     if let Some(ask) = ask {
         let found = Verifier::new(work, None).compare(tables, None).await?;
-        if found.impact != Impact::default() && !ask(&found.impact.consequence()) {
-            return Err(Error::Failed("not confirmed; nothing was changed".to_owned()));
+        if found.impact != Impact::default() {
+            ask(&found.impact.consequence())?;
         }
         work.listing.reset();
         preview = Some(found);

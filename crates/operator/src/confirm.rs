@@ -29,11 +29,6 @@ impl Confirm {
         if has_terminal() { self.require(consequence) } else { Ok(()) }
     }
 
-    /// Whether [`Self::ask`] would ask, for a command whose consequence takes long to find out.
-    pub fn would_ask(self) -> bool {
-        !self.yes && has_terminal()
-    }
-
     /// Like [`Self::ask`], but without a terminal the step needs `--yes`.
     ///
     /// # Errors
