@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use cql_txn::program::{Guesser, Pairs, duplicates_in, read_duplicates};
-use cql_txn::{Action, Outcome};
+use cql_txn::{Action, Ddl, Outcome, Schema, ViewChange};
 use protocol::ClusterVersion::{V4, V5};
 use protocol::message::EntryPosition;
 use std::collections::BTreeSet;
@@ -161,13 +161,16 @@ fn only_a_column_that_no_view_uses_can_be_dropped() {
 }
 
 #[test]
-fn is_not_null_outside_the_key_warns_and_names_the_real_filter() {
+fn is_not_null_outside_the_key_is_refused_for_a_new_view_and_ignored_by_a_stored_one() {
     let mut world =
         World::with(TABLE, &["INSERT INTO t (p, c) VALUES (1, 1)", "INSERT INTO t (p, c, x) VALUES (2, 1, 0)"]);
-    for (name, filter, warnings, rows) in [("v", "AND x IS NOT NULL", &[true][..], 2), ("w", "AND x != NULL", &[], 1)] {
+    for (name, filter, is_ignored, rows) in [("v", "AND x IS NOT NULL", true, 2), ("w", "AND x != NULL", false, 1)] {
         let create = view(name, "c, p", filter);
         let Action::Ddl(ddl) = world.prepare(&create).unwrap().action().clone() else { panic!("no DDL") };
-        assert_eq!(Vec::from_iter(ddl.warnings().iter().map(|text| text.ends_with("write x != NULL"))), warnings);
+        let refusal = ddl.misleading_clause(&Schema::new(1));
+        assert_eq!(refusal.is_some_and(|why| why.contains("write x != NULL")), is_ignored);
+        let Ddl::View { change: ViewChange::Create { view: table, .. }, .. } = &ddl else { panic!("no view") };
+        assert_eq!(table.effective_filter().contains(" x "), !is_ignored, "what DESCRIBE shows");
         world.build(&create);
         assert_eq!(world.rows_of(&format!("SELECT p FROM {name} WHERE c = 1")).len(), rows);
     }

@@ -209,8 +209,12 @@ class FeedTest(OperationsTest):
             CREATE TABLE k.b (p int PRIMARY KEY) WITH cdc = true; CREATE TABLE k.plain (p int PRIMARY KEY);
             CREATE ROLE ann WITH LOGIN = true AND PASSWORD = 'secret'; GRANT SELECT ON k.a TO ann""")
         admin, ann = self.connect(nodes, "admin"), self.connect(nodes, "ann")
-        created = admin.execute("CREATE TABLE k.q (p int PRIMARY KEY) WITH transactional_mode = 'off' AND cdc = true")
-        self.assertRegex(created.response_future.warnings[0], "only transactional tables have a feed")
+        quorum = "CREATE TABLE IF NOT EXISTS k.q (p int PRIMARY KEY) WITH transactional_mode = 'off'"
+        self.assertRaisesRegex(InvalidRequest, "only transactional tables", admin.execute, f"{quorum} AND cdc = true")
+        admin.execute(quorum)
+        admin.execute(f"{quorum} AND cdc = true")
+        alter = "ALTER TABLE k.q WITH cdc = true"
+        self.assertRaisesRegex(InvalidRequest, "only transactional tables", admin.execute, alter)
         cursor = ann.execute(QUERY, ("k.a", "now")).one().cursor
         for tables in ("k.b", "k", "k.a, k.b"):
             self.assertRaises(Unauthorized, ann.execute, QUERY, (tables, "oldest"))

@@ -67,9 +67,11 @@ class ViewMetadataTest(OperationsTest):
         nodes.cql(f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p decimal PRIMARY KEY, v text, n int);
             UPDATE k.t SET v = 'Ann' WHERE p = 1.0; UPDATE k.t SET v = 'Ann', n = 7 WHERE p = 1.00;
             CREATE UNIQUE INDEX pair ON k.t (n, lower(v)) WHERE n > 0""")
-        created = self.box.attempt("cql", *nodes.contacts(), "-e", VIEW.replace("WHERE", "WHERE n IS NOT NULL AND"))
-        self.assertIn("created view k.by_v", created.stdout)
-        self.assertIn("write n != NULL", created.stdout + created.stderr)
+        ignoring = VIEW.replace("WHERE", "WHERE n IS NOT NULL AND")
+        self.assert_fails(1, "write n != NULL", "cql", *nodes.contacts(), "-e", ignoring)
+        self.assertIn("created view k.by_v", self.box.run("cql", *nodes.contacts(), "-e", VIEW))
+        # An application that replays its schema may have made the view with an earlier release.
+        nodes.cql(ignoring.replace("VIEW", "VIEW IF NOT EXISTS"))
         session = self.connect(nodes)
         with suppress(InvalidRequest):
             session.execute(INDEX)
@@ -90,7 +92,7 @@ class ViewMetadataTest(OperationsTest):
 
         asked = {ERROR_CODE: b""}
         rival = "INSERT INTO k.t (p, v, n) VALUES (2, 'ANN', 7) IF NOT EXISTS"
-        state = {STATE: b""}
+        state = {STATE: b"", "accord.no_speculation": b"1"}
         for text in ("START TRANSACTION", "SELECT * FROM k.t WHERE p = 3", "DELETE FROM k.t WHERE p = 4"):
             state = session.execute(text, custom_payload=state).response_future.custom_payload
         for payload in (asked, asked | state, {"accord.trace": b""}):
@@ -132,6 +134,10 @@ class ViewMetadataTest(OperationsTest):
         self.assertEqual(revealing(app), [])
         admin.execute("GRANT SELECT ON k.t TO app")
         self.assertEqual(revealing(app), ["largest_partitions", "view_builds"])
+        for permission in ("SELECT", "ALL"):
+            revoke = f"REVOKE {permission} ON k.by_v FROM app"
+            self.assertRaisesRegex(InvalidRequest, "base table k.t", admin.execute, revoke)
+        self.assertIn("no effect", str(admin.execute("REVOKE MODIFY ON k.by_v FROM app").response_future.warnings))
         self.assertIn("unique index k.one_v could not be built", self.status(nodes))
         self.assertNotIn("confidential", (self.box.dir / nodes.log_file(1)).read_text())
         admin.execute("DROP INDEX k.one_v")

@@ -115,8 +115,13 @@ impl Setting {
 
 impl Table {
     /// Every option except `transactional_mode`. An option that is unset, or whose stored text is invalid, has its default.
+    /// So has a `cdc` that an earlier release has stored for a table without a feed, which a copy could not have.
     pub fn settings(&self) -> Vec<(&'static str, Setting)> {
-        settings(&self.options)
+        let mut options = self.options.clone();
+        if !self.can_have_feed() {
+            options.remove(crate::feed::CDC);
+        }
+        settings(&options)
     }
 
     /// Whether transactions retain the deletions without USING TIMESTAMP too. Counters have no timestamps to lose by.

@@ -1,9 +1,11 @@
-//! Warnings about options and restrictions that are stored, but do not do what a client may expect.
+//! Warnings about options and restrictions that are stored, but do not do what a client may expect, and the refusal of
+//! those that would mislead.
 
 use crate::ddl::{Ddl, TableChange, ViewChange};
 use crate::feed::{CDC, asks_for_feed, asks_for_images};
 use crate::{ColumnKind, Schema, Setting, Storage, Table, TransactionalMode, options};
-use cql_syntax::ast::RelationTest;
+use cql_syntax::ast::{Relation, RelationTest};
+use cql_syntax::print::Where;
 use cql_value::quote_name;
 use protocol::ClusterVersion;
 use std::collections::BTreeMap;
@@ -24,9 +26,7 @@ impl Ddl {
             }
             Self::CreateTable { table, .. } => of_options(&table.options),
             Self::AlterTable { change: TableChange::With { options, .. }, .. } => of_options(options),
-            Self::View { change: ViewChange::Create { view, .. }, .. } => {
-                [contradictions(&view.options), ignored_restrictions(view)].concat()
-            }
+            Self::View { change: ViewChange::Create { view, .. }, .. } => contradictions(&view.options),
             Self::View { change: ViewChange::Alter { options, .. }, .. } => contradictions(options),
             _ => Vec::new(),
         }
@@ -52,52 +52,88 @@ impl Ddl {
         })
     }
 
-    /// The warning for a `cdc = true` that starts no feed, or for `local_reads` on a table that cannot have them.
-    pub fn feed_warning(&self, schema: &Schema, cluster: ClusterVersion) -> Option<String> {
-        let (options, is_transactional, keeps_feed) = match self {
-            Self::CreateTable { table, .. } => (&table.options, table.storage() == Storage::Accord, false),
-            Self::AlterTable { keyspace, name, change: TableChange::With { mode, options }, .. } => {
-                let table = schema.table(keyspace, name)?;
-                let becomes = *mode == Some(TransactionalMode::Full) || table.mode_change().is_some();
-                (options, becomes || table.storage() == Storage::Accord, table.has_feed() && !options.contains_key(CDC))
+    /// Why a coordinator refuses the statement: a view would return rows that its WHERE clause excludes, or a keyspace's
+    /// feed would lack a table. Stored statements are not checked, because earlier releases accepted both.
+    ///
+    /// IF NOT EXISTS passes for an existing object, so that an application can go on replaying its schema.
+    pub fn misleading_clause(&self, schema: &Schema) -> Option<String> {
+        match self {
+            Self::CreateTable { keyspace, if_not_exists: true, table }
+            | Self::View { keyspace, change: ViewChange::Create { if_not_exists: true, view: table, .. }, .. }
+                if schema.table(keyspace, &table.name).is_some() =>
+            {
+                None
             }
-            _ => return None,
-        };
+            Self::View { change: ViewChange::Create { view, .. }, .. } => {
+                let relations = view.view()?.relations().ok()?;
+                let ignored = relations.iter().find(|relation| view.ignores(relation, &relations))?;
+                let name = quote_name(&ignored.column.text);
+                Some(format!(
+                    "{name} IS NOT NULL would have no effect outside the view's key; remove it, or write {name} != NULL \
+                     to leave out the rows without a value"
+                ))
+            }
+            _ => {
+                let (options, is_transactional, _) = self.feed_options(schema)?;
+                let why = "only transactional tables have a feed; remove cdc = true, or make the table transactional";
+                (asks_for_feed(options) && !is_transactional).then(|| why.to_owned())
+            }
+        }
+    }
+
+    /// The warning for an option of the feed that has no effect yet, or for `local_reads` on a table that cannot have them.
+    pub fn feed_warning(&self, schema: &Schema, cluster: ClusterVersion) -> Option<String> {
+        let (options, is_transactional, keeps_feed) = self.feed_options(schema)?;
         if asks_for_images(options) && !asks_for_feed(options) && !keeps_feed {
             return Some("cdc_row_images = true is stored but has no effect without cdc = true".to_owned());
         }
         if !is_transactional && options.get(options::LOCAL_READS).is_some_and(|bound| bound != "off") {
             return Some("local_reads is stored but has no effect: only transactional tables have them".to_owned());
         }
-        let why = if !is_transactional {
-            "only transactional tables have a feed"
-        } else if cluster < ClusterVersion::V3 {
-            "the feed needs cluster version 3; set the option again after the upgrade"
-        } else {
-            return None;
-        };
-        asks_for_feed(options).then(|| format!("cdc = true is stored but has no effect: {why}"))
+        let why = "the feed needs cluster version 3; set the option again after the upgrade";
+        (asks_for_feed(options) && cluster < ClusterVersion::V3)
+            .then(|| format!("cdc = true is stored but has no effect: {why}"))
+    }
+
+    /// The options that the statement gives a table, whether that table is or becomes transactional, and whether it has a
+    /// feed that the options leave alone.
+    fn feed_options(&self, schema: &Schema) -> Option<(&BTreeMap<String, String>, bool, bool)> {
+        match self {
+            Self::CreateTable { table, .. } => Some((&table.options, table.storage() == Storage::Accord, false)),
+            Self::AlterTable { keyspace, name, change: TableChange::With { mode, options }, .. } => {
+                let table = schema.table(keyspace, name)?;
+                let keeps_feed = table.has_feed() && !options.contains_key(CDC);
+                Some((options, *mode == Some(TransactionalMode::Full) || table.can_have_feed(), keeps_feed))
+            }
+            _ => None,
+        }
     }
 }
 
-fn ignored_restrictions(table: &Table) -> Vec<String> {
-    let Some(view) = table.view().filter(|view| !view.is_unique()) else { return Vec::new() };
-    let relations = view.relations().unwrap_or_default();
-    let mut warnings = Vec::new();
-    for relation in &relations {
-        let name = &relation.column.text;
-        let is_key = table.column(name).is_some_and(|column| column.kind != ColumnKind::Regular);
-        let is_filtered =
-            relations.iter().any(|other| other.column.text == *name && other.test != RelationTest::NotNull);
-        if !is_key && !is_filtered {
-            let name = quote_name(name);
-            warnings.push(format!(
-                "{name} IS NOT NULL has no effect outside the view's key, as in Cassandra; \
-                 to leave out the rows without a value, write {name} != NULL"
-            ));
-        }
+impl Table {
+    /// Whether the table is transactional, or is becoming so.
+    pub(crate) fn can_have_feed(&self) -> bool {
+        self.storage() == Storage::Accord || self.mode_change().is_some()
     }
-    warnings
+
+    /// The restrictions of a view, without those that it ignores. A node accepts these in a new view.
+    pub fn effective_relations(&self) -> Vec<Relation> {
+        let relations = self.view().and_then(|view| view.relations().ok()).unwrap_or_default();
+        relations.iter().filter(|relation| !self.ignores(relation, &relations)).cloned().collect()
+    }
+
+    /// [`Self::effective_relations`] as the text after WHERE.
+    pub fn effective_filter(&self) -> String {
+        Where(&self.effective_relations()).to_string()
+    }
+
+    /// Whether this view can have rows that fail `relation`, which is one of `all` its restrictions.
+    fn ignores(&self, relation: &Relation, all: &[Relation]) -> bool {
+        let name = &relation.column.text;
+        let is_key = self.column(name).is_some_and(|column| column.kind != ColumnKind::Regular);
+        let is_filtered = all.iter().any(|other| other.column.text == *name && other.test != RelationTest::NotNull);
+        self.view().is_some_and(|view| !view.is_unique()) && !is_key && !is_filtered
+    }
 }
 
 fn contradictions(given: &BTreeMap<String, String>) -> Vec<String> {

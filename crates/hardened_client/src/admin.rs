@@ -132,6 +132,9 @@ impl Draft {
         if matches!(ddl, Ddl::AlterTable { change: TableChange::With { mode: Some(_), .. }, .. }) {
             return Err("a hardened table has no transactional_mode".to_owned());
         }
+        if let Some(why) = ddl.misleading_clause(&self.schema) {
+            return Err(why);
+        }
         let mut warnings = ddl.warnings();
         let mut next =
             self.with_group(ddl, &mut warnings)?.apply_signed(&self.schema).map_err(|error| error.to_string())?;

@@ -183,6 +183,9 @@ impl Session {
         if let Some(ddl) = statement.ddl().filter(|_| self.server.config().is_gateway) {
             return self.confirm_ddl(execution, ddl);
         }
+        if let Some(why) = statement.ddl().and_then(|ddl| ddl.misleading_clause(schema)) {
+            return Err(Error::Invalid(why));
+        }
         let ddl = crate::version1::with_side_effects(statement.ddl(), version);
         // Also without logins: grants that survived a DROP would apply to the next table of that name.
         if ddl.is_some_and(Ddl::changes_grants) {

@@ -249,7 +249,8 @@ fn materialized_view(view: &View<'_>, keyspace: &str, name: &str) -> Option<Vec<
 /// `None` unless `table` holds a materialized view.
 fn view_row(keyspace: &Keyspace, table: &Table) -> Option<Vec<Cell>> {
     let view = table.view()?;
-    let ViewKind::Materialized { filter, has_all_columns } = view.kind else { return None };
+    let ViewKind::Materialized { has_all_columns, .. } = view.kind else { return None };
+    let filter = table.effective_filter();
     // `*` would be refused if the base has gained a static column.
     let selected =
         if has_all_columns && table.visible_columns().count() == keyspace.tables.get(view.base)?.columns.len() {

@@ -229,7 +229,7 @@ fn table_uuid(table: &Table) -> [u8; 16] {
 pub(super) fn views(cluster: &View<'_>) -> Vec<Vec<Cell>> {
     let mut rows = Vec::new();
     for (keyspace, table, view) in cluster.schema.views() {
-        let ViewKind::Materialized { filter, has_all_columns } = view.kind else { continue };
+        let ViewKind::Materialized { has_all_columns, .. } = view.kind else { continue };
         let as_table = |table: &Table| {
             let row = table_row(&keyspace.name, &table.name, table_uuid(table), &table.settings(), "full", false);
             BTreeMap::from_iter(tables::SCHEMA_TABLES.iter().map(|column| column.name).zip(row))
@@ -240,7 +240,7 @@ pub(super) fn views(cluster: &View<'_>) -> Vec<Vec<Cell>> {
             ("base_table_id", keyspace.tables.get(view.base).and_then(|base| as_table(base).remove("id")?)),
             ("base_table_name", text(view.base)),
             ("include_all_columns", boolean(has_all_columns)),
-            ("where_clause", text(filter)),
+            ("where_clause", text(&table.effective_filter())),
         ]);
         rows.push(tables::SCHEMA_VIEWS.iter().map(|column| cells.remove(column.name).flatten()).collect());
     }

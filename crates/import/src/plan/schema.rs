@@ -139,6 +139,7 @@ impl Planner<'_> {
         let known = self.target.table(keyspace, name);
         let known_definition = known.and_then(|known| definition::parse_table(known.described.as_deref()?).ok());
         let mode = known_definition.as_ref().map(mode_in).or(self.wishes.mode).unwrap_or_else(|| mode_in(&create));
+        let has_cdc = option(&create, "cdc").is_some_and(|cdc| cdc == "true");
         let wanted = wanted_options(&mut create, mode);
         let bare = applied(&self.schema, &StatementKind::CreateTable(create.clone()))?;
         let columns = &bare.table(keyspace, name).ok_or("DESCRIBE defines another table")?.columns;
@@ -162,6 +163,12 @@ impl Planner<'_> {
             self.plan.note(
                 &subject,
                 "it exists at the target with another transactional_mode, which --mode does not change",
+            );
+        }
+        if has_cdc {
+            self.plan.loss(
+                &subject,
+                "cdc = true gives no commit log for CDC readers; transactional tables have `accordd feed`",
             );
         }
         self.warn(&subject, &layout, &create, known_definition.as_ref());
@@ -223,12 +230,6 @@ impl Planner<'_> {
         let values =
             || layout.columns.iter().filter(|column| matches!(column.kind, ColumnKind::Static | ColumnKind::Regular));
         let lifetime = if layout.default_ttl > 0 { "get a new default TTL" } else { "never expire" };
-        if option(create, "cdc").is_some_and(|cdc| cdc == "true") {
-            self.plan.loss(
-                subject,
-                "cdc = true gives no commit log for CDC readers; transactional tables have `accordd feed`",
-            );
-        }
         if layout.has_counters() {
             return self.plan.note(
                 subject,
@@ -342,6 +343,9 @@ pub(super) fn wanted_options(create: &mut CreateTable, mode: Mode) -> Vec<TableO
         ![MODE, KEEP_DELETIONS, IMPORT_FINISHED, "transactional_migration_from", "id"]
             .contains(&option.name.text.as_str())
     });
+    if mode != Mode::Full {
+        wanted.retain(|option| option.name.text != "cdc");
+    }
     let has_counters = create.columns.iter().any(|column| column.type_name.name.text == "counter");
     if mode == Mode::Full && !has_counters {
         wanted.push(set(KEEP_DELETIONS, "true"));

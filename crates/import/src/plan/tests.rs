@@ -109,6 +109,7 @@ fn everything_that_cannot_be_carried_over_is_reported() {
     assert!(plan.notes.iter().any(|note| note.starts_with("table k.t") && note.contains("memtable")));
     assert_eq!(made(&plan.steps), ["table k.masked", "table k.t"]);
     assert!(plan.steps[0].text.ends_with("comment = 'kept'"));
+    assert!(!plan.steps[1].text.contains("cdc"), "a quorum table refuses it: {}", plan.steps[1].text);
     assert!(!plan.tables[1].select().contains("writetime") && plan.tables[1].default_ttl == 60);
 
     source.login = Some("reader".to_owned());
@@ -262,4 +263,15 @@ fn a_view_is_planned_until_the_target_has_built_the_same_one() {
         planned(&source, &with_view("p > 1 AND v IS NOT NULL", Build::Done)).losses[0].contains("another definition")
     );
     assert!(planned(&source, &catalog(vec![])).losses[0].contains("requires cluster version 4"));
+}
+
+#[test]
+fn a_view_is_planned_without_the_restriction_that_its_source_ignores() {
+    let described = "CREATE TABLE k.t (p int PRIMARY KEY, v int) WITH transactional_mode = 'full'";
+    let mut source = catalog(vec![("t", Table { described: Some(described.to_owned()), ..table("int") })]);
+    let filter = "p IS NOT NULL AND v IS NOT NULL".to_owned();
+    let view = View { base: "t".to_owned(), filter, has_all_columns: true, table: table("int") };
+    source.keyspaces.get_mut("k").unwrap().views.insert("m".to_owned(), view);
+    let plan = planned(&source, &Catalog { takes_views: true, ..catalog(vec![]) });
+    assert!(plan.views[0].text.contains("WHERE p IS NOT NULL PRIMARY KEY"), "{}", plan.views[0].text);
 }

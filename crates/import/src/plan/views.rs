@@ -95,7 +95,7 @@ impl Planner<'_> {
         Err(format!("it needs a transactional table, and {keyspace}.{base} is imported as a quorum table; {advice}"))
     }
 
-    /// The definition of a view without its options.
+    /// The definition of a view without its options, and without the restrictions that have no effect.
     fn bare_view(&self, name: &str, view: &View) -> Result<CreateView, String> {
         let keyspace = quoted(self.keyspace);
         let columns = Vec::from_iter(view.table.columns.iter().map(|column| quoted(&column.name))).join(", ");
@@ -108,7 +108,10 @@ impl Planner<'_> {
             return Err("its definition is not a CREATE MATERIALIZED VIEW".to_owned());
         };
         let table = plain_table(self.keyspace, name, &view.table)?;
-        Ok(CreateView { view: CreateTable { columns: Vec::new(), options: Vec::new(), ..table }, ..*create })
+        let create = CreateView { view: CreateTable { columns: Vec::new(), options: Vec::new(), ..table }, ..*create };
+        let schema = applied(&self.schema, &statement(&create))?;
+        let created = schema.table(self.keyspace, name).ok_or("its definition creates another view")?;
+        Ok(CreateView { relations: created.effective_relations(), ..create })
     }
 
     fn view(&mut self, name: &str, view: &View) -> Result<StatementKind, String> {
