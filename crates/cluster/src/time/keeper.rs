@@ -442,11 +442,11 @@ impl<H: Hooks> Timekeeper<H> {
         let is_unconfirmed = !matches!(self.state, State::Waiting | State::Confirmed);
         let start_jump = refused_jump(survey.median().map_or(own, |median| median.max(own)));
         // Without a majority, the calendar time is the last that is known of its clocks.
-        let lead = self.offsets.time.zip(agreed.or(self.offsets.calendar)).map(|(time, real)| time - real);
+        let real = agreed.or(self.offsets.calendar).unwrap_or(own);
         self.status = ClockStatus {
             start_jump: start_jump.filter(|_| is_unconfirmed),
             ignores_jump: self.is_confirmed() && agreed.and_then(refused_jump).is_some(),
-            is_ahead: self.is_set() && lead.is_some_and(|lead| lead > skew.0.cast_signed()),
+            is_ahead: self.offsets.time.is_some_and(|time| time - real > skew.0.cast_signed()),
             is_waiting: self.state == State::Waiting,
             is_behind: self.state == State::Alone,
             system_lead,

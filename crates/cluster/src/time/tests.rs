@@ -482,4 +482,7 @@ fn a_time_that_has_followed_a_wrong_clock_is_ahead_from_the_correction_on() {
     }
     nodes.run(10);
     assert!(nodes.nodes[0].keeper.status().is_ahead, "also without a majority");
+    nodes.restart(0);
+    nodes.run(2);
+    assert!(nodes.nodes[0].keeper.status().is_ahead, "also after a start without one");
 }
