@@ -329,9 +329,9 @@ class SalvageTest(OperationsTest):
         (self.box.dir / "kept").rename(self.box.dir / "old/data")
         new = Nodes(self.box, "new", 4, like=old).start()
         self.box.run(*new.backup("restore", "b"))
-        partial = self.box.attempt(*new.backup("restore", "b", "--keyspace=h", "--as=copy"))
-        self.assertEqual(partial.returncode, 0, partial.stderr)
-        self.assertIn("NOT RESTORED: h.t", partial.stderr)
+        partial = new.backup("restore", "b", "--keyspace=h", "--as=copy")
+        self.assert_fails(1, "(?s)nothing was changed: NOT RESTORED: h.t.*--skip-hardened", *partial)
+        self.box.run(*partial, "--skip-hardened")
         self.assert_shut_out(old, new)
         found = [new.cql(f"SELECT v FROM h.t WHERE p = {p}", "--key=app.key") for p in range(8)]
         self.assertEqual(found, [[] if p == 3 else [f"value {p}"] for p in range(8)])

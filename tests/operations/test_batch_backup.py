@@ -118,7 +118,7 @@ class BatchBackupTest(OperationsTest):
         nodes.kill(1)
 
         # The moment follows the first transaction of a batch.
-        new = self.restored("moment", f"--until={min(times)}")
+        new = self.restored("moment", f"--until={min(times)}", "--accept-loss")
         self.assertEqual([self.writes(new, table) for table in ("k.q", "one.t")], [expected] * 2)
 
         new = Nodes(self.box, "full", 1).start()
@@ -134,7 +134,8 @@ class BatchBackupTest(OperationsTest):
             CREATE TABLE k.q (p int, c int, l list<int>, PRIMARY KEY (p, c)) WITH transactional_mode = 'off'""")
         nodes.cql(batch(7, "k.q"))
         nodes.kill(4, 5)
-        self.box.run(*nodes.backup("create", "b", "--pace=100"))
+        self.assert_fails(1, "a logged batch in part. It is stored", *nodes.backup("create", "b", "--pace=100"))
+        self.box.run(*nodes.backup("create", "accepted", "--pace=100", "--skip-unavailable"))
         nodes.kill(1, 2, 3)
         new = Nodes(self.box, "new", 1).start()
         restore = new.backup("restore", "b", "--replication-factor=1")

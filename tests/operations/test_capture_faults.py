@@ -3,6 +3,7 @@
 import itertools
 import json
 import random
+import re
 import shutil
 import threading
 from base64 import b64decode
@@ -98,7 +99,14 @@ class CaptureFaultsTest(CaptureTest):
         self.box.run("backup", "stop", self.nodes.config)
         self.assert_fails(1, "no continuous backup to stop", "backup", "stop", self.nodes.config)
         self.assert_fails(1, "has a continuous backup", *self.nodes.backup("create", "b"))
-        older = self.box.attempt(*self.restore("--keyspace=k", "--as=whole"))
+        whole = self.restore("--keyspace=k", "--as=whole")
+        refusal = r"nothing was changed: .* lack their writes after .*: k\.q\n--until (\S+) .*\n--accept-loss"
+        for until in ((), (f"--until={times[0]}",)):
+            self.assert_fails(1, refusal, *whole, *until)
+        (point,) = re.findall(refusal, self.box.attempt(*whole).stderr)
+        self.box.run(*self.restore("--keyspace=k", "--as=early", f"--until={point}"))
+        self.assertEqual((self.keys("early.t"), self.keys("early.q")), ([0], [0]))
+        older = self.box.attempt(*whole, "--accept-loss")
         self.assertRegex(older.stderr, r"warning: .* lack their writes after .*: k\.q\n")
         self.assertEqual((self.keys("whole.t"), self.keys("whole.q")), ([0, 1, 2, 3], [0]))
 
@@ -182,7 +190,7 @@ class CaptureFaultsTest(CaptureTest):
         self.begin("--full-period=3s")
         new = Nodes(self.box, "new", 1).start()
         first = self.write_segment(1)
-        commands = [self.restore("--table=k.t", "--as=k.u"), new.backup("restore", self.location)]
+        commands = [self.restore("--table=k.t", "--as=k.u"), new.backup("restore", self.location, "--accept-loss")]
         self.interrupt(bucket, self.nodes, commands[0])
         self.interrupt(bucket, new, commands[1])
         self.interrupt(bucket, self.nodes, self.restore("--table=k.t", "--as=k.other"))
@@ -289,10 +297,11 @@ class CaptureFaultsTest(CaptureTest):
         new = Nodes.with_logins(self.box, "new", 1, "secret").start()
         self.assert_fails(2, "pass --secret-key", *new.backup("restore", "b"))
         self.assert_fails(2, "encrypted for another key", *new.backup("restore", "b", "--secret-key=other"))
-        self.box.run(*new.backup("restore", "b", "--secret-key=key"))
+        restore = ("restore", "b", "--secret-key=key", "--accept-loss")
+        self.box.run(*new.backup(*restore))
         self.assertEqual((self.keys("k.t", new), self.keys("k.q", new)), ([0, 1, 2], [0]))
         self.assertEqual(new.cql("SELECT key FROM system.local", "--user=confidential", "--password=c"), ["local"])
-        unguarded = self.box.attempt(*Nodes(self.box, "open", 1).start().backup("restore", "b", "--secret-key=key"))
+        unguarded = self.box.attempt(*Nodes(self.box, "open", 1).start().backup(*restore))
         self.assertRegex(unguarded.stderr + unguarded.stdout, "(?s)no login, so anyone can read.*is complete")
 
     def check_damage(self, count):
@@ -337,7 +346,9 @@ class CaptureFaultsTest(CaptureTest):
                     times = {*itertools.chain(*offered), *points, *written[table].values()}
                     times = sorted(time for time in times if any(first <= time <= last for first, last in offered))
                     for time in rng.sample(times, min(1, len(times))) if count else times:
-                        self.assertEqual(self.restored(f"--until={time}", table=table), expected(table, time), time)
+                        older = ["--accept-loss"] if table == "q" and time not in points else []
+                        found = self.restored(f"--until={time}", *older, table=table)
+                        self.assertEqual(found, expected(table, time), time)
                     if not offered or offered[-1][1] < windows(whole, table)[-1][1]:
                         self.assert_fails(1, "nothing was changed", *self.restore(f"--table=k.{table}", "--as=k.u"))
         self.assertGreater(losses, 0)

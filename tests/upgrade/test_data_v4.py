@@ -94,7 +94,8 @@ class Backups(unittest.TestCase):
             cluster.output(NEW, "backup", "verify", "backup", backups_v4.SECRET_KEY)
             backups.erase(cluster)
             backups.start_empty(cluster, NEW)
-            cluster.output(NEW, *backups.command(cluster, "restore", backups_v4.SECRET_KEY))
+            # The quorum table has only the full backup and the batch. The rows below show that nothing is lost.
+            cluster.output(NEW, *backups.command(cluster, "restore", backups_v4.SECRET_KEY, "--accept-loss"))
             with cluster.session(1) as session:
                 assert_same(dataset_v4.snapshot(session) | dataset_v2.roles(session), expected["rows"])
                 self.assertEqual(execute(session, "SELECT k FROM k.loose"), [(1,)])

@@ -84,6 +84,13 @@ struct Creation<'a> {
 /// Takes a backup, or continues the unfinished one. `pace` is the share of the time spent copying, in percent.
 pub async fn run(location: &Location, target: &Target, pace: u32) -> Result<Manifest, Error> {
     let manifest = take(location, Nodes::connect(target).await?, pace, Purpose::Single, None).await?;
+    if let Some(doubt) = manifest.doubt_about_batches() {
+        location.env.say(&summary(&manifest));
+        return Err(Error::Failed(format!(
+            "{doubt}. It is stored, but its restore needs --accept-loss. Take another once those nodes are up, or pass \
+             --skip-unavailable to accept such a backup"
+        )));
+    }
     location.env.say(&format!("{}the backup is complete\n", summary(&manifest)));
     Ok(manifest)
 }

@@ -82,13 +82,13 @@ impl Screen {
             .map_err(Error::Failed)
     }
 
-    /// Says what it has left out.
+    /// The number of copies of rows that a salvage has left out because they cannot be decoded.
+    pub fn undecodable(&self) -> u64 {
+        self.undecodable.unwrap_or(0)
+    }
+
+    /// Warns of the writes that it has left out because their signatures are invalid.
     pub fn warn(&self) {
-        if let Some(count @ 1..) = self.undecodable {
-            self.env.log(&format!(
-                "warning: left out {count} copies of rows that cannot be decoded; writes that only they held are lost"
-            ));
-        }
         let invalid = self.invalid;
         if invalid > 0 {
             self.env.log(&format!(

@@ -44,6 +44,8 @@ pub struct Options {
     pub skip_hardened: bool,
     /// Whether an earlier moment or fewer tables will do, if the backup has no more.
     pub accept_loss: bool,
+    /// Whether quorum and hardened tables may lack their writes between the full backup and the restored time.
+    pub accept_older_rows: bool,
 }
 
 impl Options {
@@ -109,6 +111,7 @@ pub async fn run(
             ),
             None => prepare(&nodes, &source.moment.manifest, options, administrator.as_mut()).await?,
         };
+        source.check_losses()?;
         if archive.read_parts(source.index).await? {
             break (source, prepared);
         }

@@ -35,6 +35,8 @@ pub(crate) struct Source {
     pub(crate) left_out: Vec<Subject>,
     /// In what ways the state is less than was asked for.
     pub(crate) warnings: Vec<String>,
+    /// Those of the warnings that the options do not accept, each with what to do.
+    unaccepted: Vec<String>,
     pub(crate) batches: Batches,
     location: Location,
     folder: String,
@@ -77,8 +79,8 @@ fn unchosen_hardened(full: &Manifest, choice: &Choice) -> Option<String> {
 }
 
 impl Source {
-    /// Reads and checks the segments, but not yet the parts. Fails if the backup has less than is asked for, unless the
-    /// options accept that.
+    /// Reads and checks the segments, but not yet the parts. Fails if the backup lacks the time or a table, unless the
+    /// options accept that. [`Self::check_losses`] refuses the other losses.
     pub(crate) async fn open(archive: &mut Archive, options: &Options, begun: Option<State>) -> Result<Self, Error> {
         if let Some((index, moment)) = begun {
             archive.read_segments(Moment::times(archive.files.fulls[index].point(), moment)).await?;
@@ -133,14 +135,26 @@ impl Source {
         let mut warnings = Vec::from_iter(lacks.map(|lack| format!("NOT RESTORED: {lack}")));
         let older = kept.iter().filter(|offer| offer.stage != Stage::Transactional && at > full.point());
         let older = text::listed(older.map(|offer| text::name(&offer.subject)), ", ");
+        let mut unaccepted = Vec::new();
         if !older.is_empty() {
-            let point = date(full.point().0);
-            warnings.push(format!(
-                "only transactional tables have changes, so these lack their writes after {point}: {older}"
-            ));
+            let point = text::until(full.point());
+            let loss =
+                format!("only transactional tables have changes, so these lack their writes after {point}: {older}");
+            if !options.accept_older_rows {
+                unaccepted.push(format!(
+                    "{loss}\n--until {point} restores all tables as they were then\n\
+                     --accept-loss restores those tables without their later writes"
+                ));
+            }
+            warnings.push(loss);
         }
         let hardened = unchosen_hardened(&full.manifest, &options.choice);
-        warnings.extend(hardened.clone());
+        if let Some(loss) = hardened.as_ref().filter(|_| !options.skip_hardened) {
+            if !options.accept_loss {
+                unaccepted.push(format!("{loss}\n--skip-hardened restores the other tables"));
+            }
+            warnings.push(loss.clone());
+        }
         let mut moment = Moment::new(&archive.files, route.full, at, &options.choice, &left_out).map_err(|why| {
             let advice = if archive.is_continuous { "; if it was dropped, give --until an earlier time" } else { "" };
             let hardened = hardened.map(|line| format!("\n  {line}")).unwrap_or_default();
@@ -157,12 +171,18 @@ impl Source {
             full: full.manifest.clone(),
             left_out,
             warnings,
+            unaccepted,
             batches: Batches::default(),
             location: archive.location.clone(),
             folder: full.folder.clone(),
             segments,
             is_continuous: archive.is_continuous,
         })
+    }
+
+    /// Fails if the state lacks tables or writes that were asked for, unless the options accept that.
+    pub(crate) fn check_losses(&self) -> Result<(), Error> {
+        if self.unaccepted.is_empty() { Ok(()) } else { Err(refused(self.unaccepted.join("\n"))) }
     }
 
     /// The files in the order in which they must be loaded.

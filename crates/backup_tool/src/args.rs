@@ -170,6 +170,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long = "as", value_name = "NAME", conflicts_with = "admin_secret")]
     pub new_name: Option<String>,
     /// If the backup has less than is asked for, restore the last earlier time that it has, or the tables that it has.
+    /// Quorum and hardened tables may then be as old as the last full backup before that time.
     #[arg(long)]
     pub accept_loss: bool,
     /// Give every keyspace SimpleStrategy with this factor, for a cluster with fewer nodes or other data centres.
@@ -199,6 +200,7 @@ impl RestoreArgs {
             skip_roles: self.skip_roles,
             skip_hardened: self.target.skip_hardened,
             accept_loss: self.accept_loss,
+            accept_older_rows: self.accept_loss,
         })
     }
 

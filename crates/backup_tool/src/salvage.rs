@@ -79,20 +79,33 @@ pub(super) async fn run(env: &Env, args: &Args) -> Result<(), Error> {
         unread_batch_logs: Vec::new(),
     };
     let writer = Writer::lock(&location).await?;
+    let mut unconfirmed_loss = None;
     let copy = async {
         if let Some(progress) = writer.unfinished(&manifest.cluster_id).await? {
             eprintln!("replacing the unfinished backup {}", progress.manifest.id);
             location.delete(PROGRESS_FILE).await?;
         }
         writer.put(LOSSES_FILE, losses::list(&remnant).into_bytes()).await?;
+        let mut undecodable = 0;
         for stage in Stage::OF_TABLES {
-            remnant.copy(&writer, stage, &mut manifest).await?;
+            undecodable += remnant.copy(&writer, stage, &mut manifest).await?;
+        }
+        if let Some(record) = manifest.salvage.as_mut().filter(|_| undecodable > 0) {
+            let loss = format!("{undecodable} copies of rows cannot be decoded; writes that only they held are LOST");
+            record.losses.push(loss.clone());
+            unconfirmed_loss = Some(loss);
         }
         Ok(manifest)
     };
     // The statements have been shown.
     let manifest = Manifest { salvage: None, ..writer.write(copy).await? };
     let needs = if remnant.policy.is_some() { "the same id and administrator, and new node keys" } else { "a new id" };
+    if let Some(loss) = unconfirmed_loss {
+        say(&summary(&manifest));
+        return Err(Error::Failed(format!(
+            "{loss}. The backup has the rest; restore it into a new cluster with {needs}"
+        )));
+    }
     say(&format!("{}the backup is complete; restore it into a new cluster with {needs}\n", summary(&manifest)));
     Ok(())
 }
@@ -214,8 +227,9 @@ impl Remnant {
         assigned
     }
 
-    async fn copy(&self, writer: &Writer, stage: Stage, manifest: &mut Manifest) -> Result<(), Error> {
-        let Some((schema, topology)) = self.tables(stage) else { return Ok(()) };
+    /// Returns the number of copies of rows that it has left out because they cannot be decoded.
+    async fn copy(&self, writer: &Writer, stage: Stage, manifest: &mut Manifest) -> Result<u64, Error> {
+        let Some((schema, topology)) = self.tables(stage) else { return Ok(0) };
         let mut merge = Merge::new(self.assign(stage, topology), None);
         let mut screen =
             Screen::new(&self.env, stage, manifest, self.policy.as_ref().filter(|_| stage == Stage::Hardened))
@@ -225,7 +239,7 @@ impl Remnant {
             parts.add(self.next(stage, &mut merge, &mut screen).await?, manifest).await?;
         }
         screen.warn();
-        Ok(())
+        Ok(screen.undecodable())
     }
 
     /// The next entry, or `None` at the end.
