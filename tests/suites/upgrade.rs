@@ -20,6 +20,7 @@ fn with_build(release: &str, test: &str) -> Command {
         "0.3.0" => "6ff301bf",
         "0.4.0" => "6dc3186d",
         "0.5.0" => "962fb792",
+        "0.6.0" => "d2197175",
         _ => panic!("no commit is known for release {release}"),
     };
     let binary = run(Command::new(format!("{ROOT}/tests/tools/build-release")).arg(commit));
@@ -39,8 +40,11 @@ macro_rules! group {
     };
 }
 
-group! { fixtures_of_any_version:
+group! { interfaces_until_version_5:
     interfaces = "tests.upgrade.test_interfaces.Interfaces",
+}
+
+group! { fixtures_of_any_version:
     unfinished_transactions = "tests.upgrade.test_data_recovery.UnfinishedTransactions",
 }
 
@@ -77,6 +81,12 @@ group! { fixtures_since_version_5:
     held_upgrade =
         "tests.upgrade.test_data_v5.ClusterState.test_a_held_upgrade_stays_held_and_is_finalised_one_version_at_a_time",
     views_and_limits = "tests.upgrade.test_data_v5.ViewsAndLimits",
+}
+
+group! { fixtures_since_version_6:
+    strict_tables = "tests.upgrade.test_data_v6.StrictTables",
+    lost_region = "tests.upgrade.test_data_v6.LostRegion",
+    hardened_only = "tests.upgrade.test_data_v6.HardenedOnly",
 }
 
 group! { peers_of_any_version:
@@ -117,6 +127,10 @@ group! { rolling_since_version_5:
     snapshots_checks_and_keys = "tests.upgrade.test_rolling_v5.MixedCluster",
 }
 
+group! { rolling_since_version_6:
+    strict_tables_and_local_reads = "tests.upgrade.test_rolling_v6.MixedCluster",
+}
+
 group! { long_hold_since_version_4:
     held_data = "tests.upgrade.test_held.HeldUpgrade.test_the_release_reads_all_that_a_held_cluster_has_stored",
 }
@@ -145,54 +159,69 @@ macro_rules! release {
 }
 
 release! { fixtures_0_1, with_fixtures("0.1.0"), "needs Python and a C compiler":
-    fixtures_of_any_version, fixtures_of_version_1
+    interfaces_until_version_5, fixtures_of_any_version, fixtures_of_version_1
 }
 
 release! { fixtures_0_2, with_fixtures("0.2.0"), "needs Python and a C compiler":
-    fixtures_of_any_version, fixtures_since_version_2
+    interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2
 }
 
 release! { fixtures_0_3, with_fixtures("0.3.0"), "needs Python and a C compiler":
-    fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3
+    interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3
 }
 
 release! { fixtures_0_4, with_fixtures("0.4.0"), "needs Python and a C compiler":
-    fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4
+    interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
+    fixtures_since_version_4
 }
 
 release! { fixtures_0_5, with_fixtures("0.5.0"), "needs Python and a C compiler":
-    fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
-    fixtures_since_version_5
+    interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
+    fixtures_since_version_4, fixtures_since_version_5
 }
 
-release! { from_0_5, with_build("0.5.0"), "needs Python and the git history":
-    peers_of_any_version, rolling_since_version_3, rolling_since_version_4, rolling_since_version_5
+release! { fixtures_0_6, with_fixtures("0.6.0"), "needs Python and a C compiler":
+    fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
+    fixtures_since_version_5, fixtures_since_version_6
+}
+
+release! { from_0_6, with_build("0.6.0"), "needs Python and the git history":
+    peers_of_any_version, rolling_since_version_3, rolling_since_version_4, rolling_since_version_5,
+    rolling_since_version_6
 }
 
 mod exhaustive {
     use super::*;
 
     release! { from_0_1, with_build("0.1.0"), "needs Python and the git history":
-        fixtures_of_any_version, fixtures_of_version_1, peers_of_any_version, rolling_from_version_1
+        interfaces_until_version_5, fixtures_of_any_version, fixtures_of_version_1, peers_of_any_version,
+        rolling_from_version_1
     }
 
     release! { from_0_2, with_build("0.2.0"), "needs Python and the git history":
-        fixtures_of_any_version, fixtures_since_version_2, peers_of_any_version, rolling_from_version_2
+        interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, peers_of_any_version,
+        rolling_from_version_2
     }
 
     release! { from_0_3, with_build("0.3.0"), "needs Python and the git history":
-        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, peers_of_any_version,
-        rolling_since_version_3, rolling_from_version_3, long_rollback_since_version_3
+        interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
+        peers_of_any_version, rolling_since_version_3, rolling_from_version_3, long_rollback_since_version_3
     }
 
     release! { from_0_4, with_build("0.4.0"), "needs Python and the git history":
-        fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
-        peers_of_any_version, rolling_since_version_3, rolling_since_version_4, long_rollback_since_version_3,
-        long_hold_since_version_4, damage_by_version_4
+        interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
+        fixtures_since_version_4, peers_of_any_version, rolling_since_version_3, rolling_since_version_4,
+        long_rollback_since_version_3, long_hold_since_version_4, damage_by_version_4
     }
 
     release! { from_0_5, with_build("0.5.0"), "needs Python and the git history":
+        interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
+        fixtures_since_version_4, fixtures_since_version_5, peers_of_any_version, rolling_since_version_3,
+        rolling_since_version_4, rolling_since_version_5, long_rollback_since_version_3, long_hold_since_version_4
+    }
+
+    release! { from_0_6, with_build("0.6.0"), "needs Python and the git history":
         fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,
-        fixtures_since_version_5, long_rollback_since_version_3, long_hold_since_version_4
+        fixtures_since_version_5, fixtures_since_version_6, long_rollback_since_version_3, long_hold_since_version_4
     }
 }

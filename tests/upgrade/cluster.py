@@ -8,7 +8,7 @@ import ssl
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -91,10 +91,19 @@ def reserve_host(stack: ExitStack, host: str | None) -> str:
 class Cluster(launcher.Cluster):
     """A cluster in a temporary directory, which is also the working directory of its commands.
 
-    A secure cluster requires logins, and TLS with certificates from peers and clients.
+    A secure cluster requires logins, and TLS with certificates from peers and clients. `data_centres` has that of each
+    node, or is empty.
     """
 
-    def __init__(self, stack: ExitStack, nodes: list[int], settings: Settings, shift: float, host: str | None) -> None:
+    def __init__(
+        self,
+        stack: ExitStack,
+        nodes: list[int],
+        settings: Settings,
+        shift: float,
+        host: str | None,
+        data_centres: Sequence[str],
+    ) -> None:
         super().__init__(Sandbox(stack, OLD or NEW, TIMEOUT), CLIENT_PORTS)
         self.directory = self.box.dir
         self.config = self.directory / "cluster.toml"
@@ -105,6 +114,7 @@ class Cluster(launcher.Cluster):
             folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-clock-"))
             self.box.env |= Clock(Path(folder, "shift"), shift).env
         self.nodes = nodes
+        self.data_centres = data_centres
         self.is_secure = bool(settings.get("auth.enabled"))
         self.settings: Settings = {"cluster.id": "ab" * 16, "metrics.address": self.host}
         self.configure(settings)
@@ -131,6 +141,10 @@ class Cluster(launcher.Cluster):
         for key, value in self.settings.items():
             lines.append(f'{key} = "{value}"' if isinstance(value, str) else f"{key} = {str(value).lower()}")
         self.config.write_text("\n".join([*lines, *map(self.entry, self.nodes)]))
+
+    def entry(self, node: int) -> str:
+        site = f'data_centre = "{self.data_centres[node - 1]}"\n' if self.data_centres else ""
+        return super().entry(node) + site
 
     def address(self, node: int) -> Address:
         return Address(self.host, PEER_PORTS + node, CLIENT_PORTS + node, CLIENT_PORTS + node + METRICS_OFFSET)
@@ -228,21 +242,25 @@ class Cluster(launcher.Cluster):
 
 @contextmanager
 def stopped_cluster(
-    nodes: list[int], settings: Settings, shift: float = 0, host: str | None = None
+    nodes: list[int], settings: Settings, shift: float = 0, host: str | None = None, data_centres: Sequence[str] = ()
 ) -> Iterator[Cluster]:
     """A cluster without keys or data. Its nodes are killed in the end."""
     with ExitStack() as stack:
-        yield Cluster(stack, nodes, settings, shift, host)
+        yield Cluster(stack, nodes, settings, shift, host, data_centres)
 
 
 @contextmanager
 def released_cluster(
-    count: int = 3, is_secure: bool = False, settings: Settings | None = None, shift: float = 0
+    count: int = 3,
+    is_secure: bool = False,
+    settings: Settings | None = None,
+    shift: float = 0,
+    data_centres: Sequence[str] = (),
 ) -> Iterator[Cluster]:
     """A running cluster of the released build, which has also created all keys."""
     assert OLD, "set ACCORDD_RELEASE_BINARY to the released build"
     settings = SETTINGS | (SECURE if is_secure else {}) | (settings or {})
-    with stopped_cluster(list(range(1, count + 1)), settings, shift) as cluster:
+    with stopped_cluster(list(range(1, count + 1)), settings, shift, data_centres=data_centres) as cluster:
         cluster.create_keys(OLD)
         cluster.start(OLD, *cluster.nodes)
         if RELEASED_VERSION >= 2:

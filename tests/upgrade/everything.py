@@ -2,7 +2,7 @@
 
 from cassandra.cluster import Session
 
-from . import dataset, dataset_v2, dataset_v3, dataset_v4, dataset_v5, vault, vault_v3
+from . import dataset, dataset_v2, dataset_v3, dataset_v4, dataset_v5, dataset_v6, vault, vault_v3
 from .cluster import Cluster
 from .release import NEW, OLD, RELEASED_VERSION
 from .rows import Snapshot
@@ -27,6 +27,8 @@ def create(cluster: Cluster) -> None:
         if RELEASED_VERSION >= 5:
             dataset_v5.create(session, factor=4)
             session.execute("ALTER ROLE readers WITH OPTIONS = {'requests_in_flight': 8, 'statement_timeout': '1m'}")
+        if RELEASED_VERSION >= 6:
+            dataset_v6.create(session, factor=4)
 
 
 def write(cluster: Cluster, node: int, g: int) -> None:
@@ -41,6 +43,8 @@ def write(cluster: Cluster, node: int, g: int) -> None:
             dataset_v4.write(session, g)
         if RELEASED_VERSION >= 5:
             dataset_v5.write(session, g)
+        if RELEASED_VERSION >= 6:
+            dataset_v6.write(session, g)
 
 
 def snapshot(session: Session) -> Snapshot:
@@ -51,6 +55,8 @@ def snapshot(session: Session) -> Snapshot:
         found |= dataset_v4.snapshot(session)
     if RELEASED_VERSION >= 5:
         found |= dataset_v5.snapshot(session)
+    if RELEASED_VERSION >= 6:
+        found |= dataset_v6.snapshot(session)
     return found
 
 
@@ -63,6 +69,8 @@ def verify_tables(session: Session, g: int) -> None:
         dataset_v4.verify(session, g)
     if RELEASED_VERSION >= 5:
         dataset_v5.verify(session, g)
+    if RELEASED_VERSION >= 6:
+        dataset_v6.verify(session, g)
 
 
 def verify_vault(cluster: Cluster, *generations: int) -> None:

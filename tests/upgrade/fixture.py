@@ -8,7 +8,7 @@ import shutil
 import socket
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -33,9 +33,9 @@ Expected = dict[str, Any]
 
 
 def recording(
-    count: int = 3, is_secure: bool = False, settings: Settings | None = None
+    count: int = 3, is_secure: bool = False, settings: Settings | None = None, data_centres: Sequence[str] = ()
 ) -> AbstractContextManager[Cluster]:
-    return released_cluster(count, is_secure, settings, RECORDING_SHIFT)
+    return released_cluster(count, is_secure, settings, RECORDING_SHIFT, data_centres)
 
 
 def save(cluster: Cluster, path: Path, expected: Expected) -> None:
@@ -54,6 +54,7 @@ def save(cluster: Cluster, path: Path, expected: Expected) -> None:
         "host": cluster.host,
         "stopped": datetime.fromtimestamp(cluster.now(), UTC).isoformat(),
         "nodes": cluster.nodes,
+        "data centres": cluster.data_centres,
         "settings": cluster.settings,
         "expected": expected,
     }
@@ -86,7 +87,8 @@ def unpacked(path: Path) -> Iterator[tuple[Cluster, Expected]]:
     """The stopped cluster of a fixture, a few seconds after it was saved."""
     description = json.loads(Path(f"{path}.json").read_text(encoding="utf-8"))
     shift = datetime.fromisoformat(description["stopped"]).timestamp() + DOWNTIME - time.time()
-    with stopped_cluster(description["nodes"], description["settings"], shift, description["host"]) as cluster:
+    sites = description.get("data centres", ())
+    with stopped_cluster(description["nodes"], description["settings"], shift, description["host"], sites) as cluster:
         shutil.unpack_archive(f"{path}.tar.xz", cluster.directory)
         yield cluster, description["expected"]
 

@@ -11,8 +11,9 @@ RELEASES = {
     "0.3.0": ("6ff301bf", 3),
     "0.4.0": ("6dc3186d", 4),
     "0.5.0": ("962fb792", 5),
+    "0.6.0": ("d2197175", 6),
 }
-CURRENT_VERSION = 6
+CURRENT_VERSION = 7
 
 
 def program_in(variable: str) -> str:

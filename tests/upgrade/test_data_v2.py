@@ -30,8 +30,9 @@ class StoredData(unittest.TestCase):
                 self.assertEqual(cluster.metric(node, "accordd_quorum_read_repairs_total"), 0)
             dataset_v2.verify_roles(cluster, 2)
             shown = vault.admin(cluster, NEW, "show").splitlines()
-            # The releases did not print this line.
-            shown.remove("keyspace vault  stays available after the loss of any node; with a liar, after no loss")
+            if RELEASED_VERSION < 6:
+                # Those releases did not print this line.
+                shown.remove("keyspace vault  stays available after the loss of any node; with a liar, after no loss")
             self.assertEqual(shown, expected["policy"])
             everything.verify_vault(cluster, 1, 2)
             vault.verify_proof(cluster, NEW, "old.proof")

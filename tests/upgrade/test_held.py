@@ -120,7 +120,7 @@ class HeldUpgrade(unittest.TestCase):
                     for statement in NEWLY_ACCEPTED:
                         session.execute(statement)
                     for version in range(RELEASED_VERSION + 1, CURRENT_VERSION + 1):
-                        for statement in REFUSED[version]:
+                        for statement in REFUSED.get(version, ()):
                             self.assertIn(f"cluster version {version}", dataset_v4.refusal(session, statement))
                     wait_until("the builds end", lambda: set(dataset_v4.builds(session).values()) == {"done"})
                     before = snapshot(session)

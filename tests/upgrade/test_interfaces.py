@@ -5,9 +5,10 @@ import unittest
 from .fixture import recorded, unpacked
 from .interfaces import command_line, configuration_keys, exit_codes, install_configuration, runtime_names
 from .recorders.interfaces import interfaces
-from .release import NEW, RELEASED_VERSION
+from .release import NEW, RELEASED_VERSION, only_if
 
 
+@only_if(RELEASED_VERSION <= 5)
 class Interfaces(unittest.TestCase):
     maxDiff = None
 

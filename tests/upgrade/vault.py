@@ -12,6 +12,7 @@ VARIANTS = {
     "cells": "{'mode': 'half_sym', 'sign': 'column', 'resolve': 'client'}",
     "pk": "{'mode': 'pk', 'proxy': 'verify'}",
 }
+KEYSPACE = "CREATE KEYSPACE vault WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 4}"
 OLD_ATTEMPTS_MAX = 4
 PROVEN = "SELECT c, v FROM vault.pk WHERE g = 1"
 RANGE_DELETION = "DELETE FROM vault.sym WHERE g = -2 AND c < 2"
@@ -36,8 +37,8 @@ def cql(cluster: Cluster, program: str, text: str, *options: str) -> list[str]:
     return output_of(shell(cluster, program, text, *options)).split()
 
 
-def create(cluster: Cluster) -> None:
-    statements = ["CREATE KEYSPACE vault WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 4}"]
+def create(cluster: Cluster, keyspace: str = KEYSPACE) -> None:
+    statements = [keyspace]
     for name, options in VARIANTS.items():
         statements.append(
             f"CREATE TABLE vault.{name} (g int, c int, s int STATIC, v text, w frozen<list<int>>, PRIMARY KEY (g, c))"
@@ -103,7 +104,8 @@ def countersign_revoked_key(cluster: Cluster) -> None:
 def assert_no_entry_is_missing(cluster: Cluster) -> None:
     """A verifying client's quorum would hide a replica that has lost its rows."""
     report = cluster.output(NEW, "repair", "--config", cluster.config, "vault")
-    assert report.count("fetched 0") == len(cluster.nodes), report
+    # A slow repair also prints lines of progress.
+    assert report.count("entries, fetched 0") == len(cluster.nodes), report
 
 
 def assert_version_3_is_refused(cluster: Cluster) -> None:

@@ -2,9 +2,11 @@
 
 from ..fixture import Recorder
 from ..release import RELEASED_VERSION
-from . import backups, backups_v4, changes, interfaces, programs, stored, stored_v5, unfinished
+from . import backups, backups_v4, changes, interfaces, programs, stored, stored_v5, stored_v6, unfinished
 
-RECORDERS: list[Recorder] = [interfaces.interfaces, unfinished.transactions]
+RECORDERS: list[Recorder] = [unfinished.transactions]
+if RELEASED_VERSION <= 5:
+    RECORDERS += [interfaces.interfaces]
 if RELEASED_VERSION == 1:
     RECORDERS += [stored.rows, stored.wide_rows]
 if RELEASED_VERSION >= 2:
@@ -18,3 +20,5 @@ if RELEASED_VERSION >= 4:
     RECORDERS += [backups_v4.encrypted_backup, backups_v4.partial_backup, backups_v4.finished_import]
 if RELEASED_VERSION >= 5:
     RECORDERS += [stored_v5.copysets, stored_v5.replaced_keys, stored_v5.held_upgrade, stored_v5.views_and_limits]
+if RELEASED_VERSION >= 6:
+    RECORDERS += [stored_v6.strict_changes, stored_v6.lost_region, stored_v6.hardened_only]
