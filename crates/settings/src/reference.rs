@@ -76,7 +76,7 @@ const KEYS: &[Key] = &[
     optional(
         "cluster",
         "hold_version",
-        "5",
+        "6",
         "Keeps the cluster at this cluster version after an upgrade, so that it can be rolled back",
     ),
     key("cluster", "num_tokens", "Tokens of each founding node, 1 to 32; fixed at first start"),
