@@ -9,6 +9,8 @@ from contextlib import contextmanager, suppress
 from cassandra import Unavailable, WriteTimeout
 from cassandra.cluster import NoHostAvailable, Session
 from cassandra.concurrent import execute_concurrent
+from cassandra.policies import FallthroughRetryPolicy
+from cassandra.query import SimpleStatement
 
 from examples.python.interactive import Snapshot
 
@@ -85,17 +87,31 @@ class WholeTransactionTest(SnapshotClients):
                 for text in 6 * QUERIES:
                     self.assertEqual(total(session, text), TOTAL, text)
 
+    def test_no_total_fails_during_a_move(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1, deadline="3s").start()
+        nodes.cql(SCHEMA.replace(replication(3), replication(1)))
+        session = self.connect(nodes)
+        first = session.cluster.get_control_connection_host()
+        once = SimpleStatement(SUM, retry_policy=FallthroughRetryPolicy())
+        nodes.prepare_joiner(2)
+        nodes.serve(2)
+        adding = self.box.spawn("add.log", "node", f"--config={nodes.config_file(2)}", "add", "2")
+        while adding.poll() is None:
+            self.assertEqual(session.execute(once, host=first).one(), (TOTAL,))
+        self.assertEqual(adding.returncode, 0)
+
     def test_named_partitions_that_exceed_one_transaction_have_an_exact_total(self) -> None:
         nodes = Nodes(self.box, "cluster", 3).start()
         nodes.cql(SCHEMA)
         session = self.connect(nodes)
         fill = session.prepare("UPDATE k.wide SET v = 0, filler = ? WHERE p = ? AND c = ?")
         for row in range(30):
-            session.execute(fill, [bytes(300 << 10), *divmod(row, 10)])
+            session.execute(fill, [bytes(600 << 10), *divmod(row, 10)])
+        text = "SELECT sum(v), count(filler) FROM k.wide WHERE p IN (0, 1, 2)"
+        self.assertGreater(int(dict(session.execute(f"EXPLAIN ANALYZE {text}").all())["rounds"]), 1)
         with transfers(session, "wide", 3):
-            for _ in range(4):
-                row = session.execute("SELECT sum(v), count(filler) FROM k.wide WHERE p IN (0, 1, 2)").one()
-                self.assertEqual(row, (0, 30))
+            for _ in range(6):
+                self.assertEqual(session.execute(text).one(), (0, 30))
 
     def test_statements_have_all_earlier_writes_and_take_no_snapshot_of_others(self) -> None:
         nodes = Nodes(self.box, "cluster", 3, "[snapshots]\ncount_max = 1").start()

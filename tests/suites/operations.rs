@@ -319,6 +319,7 @@ python_tests! { snapshots = "tests.operations.test_snapshots.SnapshotTest":
 
 python_tests! { whole_transactions = "tests.operations.test_whole_transactions.WholeTransactionTest":
     totals_are_exact_beside_transfers_and_with_a_replica_down,
+    no_total_fails_during_a_move,
     named_partitions_that_exceed_one_transaction_have_an_exact_total,
     statements_have_all_earlier_writes_and_take_no_snapshot_of_others,
     without_enough_replicas_for_a_snapshot_only_a_long_scan_succeeds,

@@ -75,7 +75,8 @@ impl Open {
             return topology.voters();
         }
         let shards = self.groups.iter().flat_map(|group| topology.shards_in(Range::whole(*group)));
-        shards.fold(NodeSet::new(), |all, (_, shard)| all.union(shard.nodes()))
+        // During a move, the new replicas must answer too.
+        shards.fold(NodeSet::new(), |all, (_, shard)| all.union(&shard.latest().voters()))
     }
 
     fn covered<H: Hooks>(&self, env: &Env<'_, H>, nodes: &NodeSet) -> BTreeSet<u8> {

@@ -100,7 +100,10 @@ impl Session {
         self.check_snapshot_version()?;
         let recent = if of_transaction.is_none() { self.recent_moment(statement, parameters) } else { None };
         let Some(token) = of_transaction.or(of_page) else {
-            let opening = self.opening(statement, &parameters.values, sent, schema, |_, table| is_used(table.id));
+            let named = parameters.names.as_ref().map(|names| statement.in_marker_order(names, &parameters.values));
+            let named = named.transpose()?;
+            let values = named.as_ref().unwrap_or(&parameters.values);
+            let opening = self.opening(statement, values, sent, schema, |_, table| is_used(table.id));
             let new = SnapshotUse::new(server, opening, false);
             if statement.local_read.is_some() {
                 return Ok(Rc::new(new.preferring(recent, Source::Transaction)));
