@@ -95,8 +95,8 @@ pub(crate) struct FilledPlan {
     pub(crate) keys: Vec<Key>,
     pub(crate) body: Blob,
     pub(crate) is_read_only: bool,
-    /// See [`crate::Bound::oldest_unguarded`].
-    pub(crate) oldest_unguarded: Option<i64>,
+    /// See [`crate::Bound::unguarded`].
+    pub(crate) unguarded: Vec<(TableId, i64)>,
     pub(crate) derived: Vec<crate::plan::Derived>,
 }
 
@@ -305,7 +305,7 @@ impl Template {
                 write.wins_ties = write.shown.is_some();
             }
         }
-        let oldest_unguarded = self.oldest_unguarded(&writes, &keys);
+        let unguarded = self.unguarded(&writes, &keys);
         let steps = Steps {
             logic: self.logic.fill(&filling, &statements)?,
             header,
@@ -322,16 +322,24 @@ impl Template {
         for key in &self.derived {
             derived.push(key.fill(&filling)?);
         }
-        Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty(), oldest_unguarded, derived })
+        Ok(FilledPlan { keys, body, is_read_only: self.writes.is_empty(), unguarded, derived })
     }
 
-    fn oldest_unguarded(&self, writes: &[PlanWrite<'_>], keys: &[Key]) -> Option<i64> {
-        let is_unguarded = |write: &&PlanWrite<'_>| {
+    fn unguarded(&self, writes: &[PlanWrite<'_>], keys: &[Key]) -> Vec<(TableId, i64)> {
+        let mut unguarded: Vec<(TableId, i64)> = Vec::new();
+        for write in writes {
+            let Some(timestamp) = write.shown else { continue };
             let table = &self.tables[self.table_of(&keys[write.key])];
             let adds_data = write.kind == WriteKind::Insert || write.assignments.iter().any(|of| of.op != Op::Delete);
-            adds_data && table.storage == cql_schema::Storage::Accord && !table.keeps_deletions
-        };
-        writes.iter().filter(|write| write.shown.is_some()).filter(is_unguarded).filter_map(|write| write.shown).min()
+            if !adds_data || table.storage != cql_schema::Storage::Accord || table.keeps_deletions {
+                continue;
+            }
+            match unguarded.iter_mut().find(|(id, _)| *id == table.id) {
+                Some((_, oldest)) => *oldest = timestamp.min(*oldest),
+                None => unguarded.push((table.id, timestamp)),
+            }
+        }
+        unguarded
     }
 
     /// Only Accord executes a plan on several nodes, or again after a restart.

@@ -153,7 +153,8 @@ fn a_partition_with_the_most_range_deletions_still_deletes_and_warns() {
 fn only_values_in_a_table_without_the_option_are_unguarded() {
     let oldest = |keeps, text: &str| {
         let world = world(keeps);
-        world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap().oldest_unguarded
+        let unguarded = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap().unguarded;
+        unguarded.first().map(|(_, oldest)| *oldest)
     };
     assert_eq!(oldest(false, COPY), Some(1));
     assert_eq!(oldest(true, COPY), None);

@@ -34,7 +34,7 @@ pub(super) enum Table {
     Viewed,
     /// What becomes `Viewed` in the middle of a case.
     Unbuilt,
-    /// Transactional, without `keep_deletions`.
+    /// Transactional, with `keep_deletions = false`.
     Forgetful,
     Quorum,
     Hardened,
@@ -354,7 +354,7 @@ impl Table {
             Self::Captured => "keep_deletions = true AND cdc = true".to_owned(),
             Self::Imaged => "keep_deletions = true AND cdc = true AND cdc_row_images = true".to_owned(),
             Self::Keys => return vec![references::definition(name, shape)],
-            Self::Forgetful => "transactional_mode = 'full'".to_owned(),
+            Self::Forgetful => "transactional_mode = 'full' AND keep_deletions = false".to_owned(),
             Self::Quorum => "transactional_mode = 'off'".to_owned(),
             Self::Hardened => hardened(&format!("'max_future_skew_ms': '{}'", HARDENED_SKEW * 1000)),
             Self::Serial => hardened("'serial': 'true'"),

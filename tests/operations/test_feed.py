@@ -104,7 +104,8 @@ class FeedTest(OperationsTest):
     def test_events_describe_each_kind_of_change_in_order(self):
         nodes = Nodes(self.box, "cluster", 1).start()
         nodes.cql(f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.quiet (p int PRIMARY KEY);
-            CREATE TABLE k.a (p text, c int, "V" text, l list<int>, PRIMARY KEY (p, c)) WITH cdc = true;
+            CREATE TABLE k.a (p text, c int, "V" text, l list<int>, PRIMARY KEY (p, c))
+                WITH cdc = true AND keep_deletions = false;
             CREATE TABLE k.n (p int PRIMARY KEY, n counter) WITH cdc = true;
             BEGIN TRANSACTION INSERT INTO k.a (p, c, "V") VALUES ('"\n', 1, 'é'); INSERT INTO k.quiet (p) VALUES (1);
                 DELETE FROM k.a WHERE p = 'x' AND c = 5; COMMIT TRANSACTION;
@@ -152,7 +153,7 @@ class FeedTest(OperationsTest):
 
     def test_a_copy_from_the_start_or_from_a_snapshot_under_load_equals_the_table(self):
         nodes = Nodes(self.box, "cluster", 3).start()
-        nodes.cql(f"CREATE KEYSPACE k {replication(3)}; {WIDE} AND cdc = true")
+        nodes.cql(f"CREATE KEYSPACE k {replication(3)}; {WIDE} AND cdc = true AND keep_deletions = false")
         session = self.connect(nodes)
         rng = Random(1)
 

@@ -133,8 +133,8 @@ pub struct Bound {
     pub immediate_result: Option<Blob>,
     /// If present, the decoded result must pass through it before the client gets it.
     pub projection: Option<Box<Projection>>,
-    /// The oldest USING TIMESTAMP of the values that it writes to transactional tables without `keep_deletions`.
-    pub oldest_unguarded: Option<i64>,
+    /// The transactional tables without `keep_deletions` that get values with USING TIMESTAMP, each with the oldest.
+    pub unguarded: Vec<(protocol::TableId, i64)>,
     /// If present, a [`crate::program::Guesser`] must run this in place of `keys` and `body`.
     pub program: Option<Box<Program>>,
     /// For the client: the overflows in the expressions that the binding has evaluated.
@@ -152,7 +152,7 @@ impl Bound {
             ephemeral_candidate,
             immediate_result: None,
             projection: None,
-            oldest_unguarded: None,
+            unguarded: Vec::new(),
             program: None,
             warnings: Vec::new(),
         }
@@ -483,10 +483,10 @@ impl Prepared {
         version: ClusterVersion,
         bytes_max: usize,
     ) -> Result<Bound, Error> {
-        let FilledPlan { keys, body, is_read_only, oldest_unguarded, derived } =
+        let FilledPlan { keys, body, is_read_only, unguarded, derived } =
             self.template.fill(values, found, version, bytes_max)?;
         let kind = if is_read_only { TxnKind::Read } else { TxnKind::Write };
-        let mut bound = Bound { oldest_unguarded, ..self.bound(keys, body, kind) };
+        let mut bound = Bound { unguarded, ..self.bound(keys, body, kind) };
         if self.is_program && !bound.keys.is_empty() {
             if version < ClusterVersion::V4 {
                 let message =

@@ -59,7 +59,7 @@ impl Command {
             ephemeral_candidate: is_read,
             immediate_result: None,
             projection: None,
-            oldest_unguarded: None,
+            unguarded: Vec::new(),
             program: None,
             warnings: Vec::new(),
         }

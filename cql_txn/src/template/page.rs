@@ -125,7 +125,7 @@ impl Template {
         if !self.row_indexes.is_empty() {
             body = RowTerms::attach(&index::lookups(&self.row_indexes, &self.filters(values)?), body, wanted.version);
         }
-        Ok(FilledPlan { keys, body, is_read_only: true, oldest_unguarded: None, derived: Vec::new() })
+        Ok(FilledPlan { keys, body, is_read_only: true, unguarded: Vec::new(), derived: Vec::new() })
     }
 }
 

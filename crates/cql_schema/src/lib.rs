@@ -15,6 +15,7 @@ pub(crate) mod feed;
 mod fence;
 mod index;
 pub mod index_terms;
+mod kept_deletions;
 mod log;
 mod mode_change;
 pub(crate) mod options;

@@ -61,6 +61,8 @@ pub(crate) struct Server {
     /// The schema up to which change events have been sent.
     announced: RefCell<Arc<Schema>>,
     closed_columns: RefCell<ClosedColumns>,
+    /// Held while this worker turns `keep_deletions` on for a table.
+    pub(crate) altering: tokio::sync::Mutex<()>,
     scratch: RefCell<Vec<u8>>,
     takes_allowances: Cell<bool>,
     is_stopping: Cell<bool>,
@@ -81,6 +83,7 @@ impl Server {
             outboxes: RefCell::default(),
             announced: RefCell::new(backend.schema()),
             closed_columns: RefCell::default(),
+            altering: tokio::sync::Mutex::default(),
             scratch: RefCell::new(Vec::with_capacity(SCRATCH_BYTES)),
             takes_allowances: Cell::new(false),
             reloaded: Cell::new(None),

@@ -6,6 +6,7 @@ mod failed_start;
 mod feed;
 mod handshake;
 mod interactive;
+mod kept_deletions;
 mod language;
 mod limits;
 mod old_helpers;
@@ -14,6 +15,7 @@ mod quorum;
 mod requests;
 mod retry;
 mod snapshots;
+pub(crate) mod stamps;
 mod statistics;
 mod system;
 mod timed_drop;
@@ -86,6 +88,8 @@ pub(crate) struct Session {
     throws_on_overload: bool,
     /// What STARTUP has asked for.
     compression: Option<Compression>,
+    /// Present after STARTUP.
+    stamper: Option<stamps::Stamper>,
     keyspace: Option<Rc<str>>,
     /// Set while a request is retried after a schema refresh: whether the refresh succeeded.
     renewed: Option<bool>,
@@ -136,6 +140,7 @@ impl Session {
             is_replaced: false,
             throws_on_overload: false,
             compression: None,
+            stamper: None,
             keyspace: None,
             renewed: None,
             progress: None,

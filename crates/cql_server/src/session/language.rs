@@ -1,7 +1,7 @@
 //! Starts a statement on user tables, or DDL: as a scan, a program or one transaction.
 
 use super::aside::Binding;
-use super::{INLINE_PLAN_BYTES, NOW_IS_IGNORED, Session, no_page};
+use super::{INLINE_PLAN_BYTES, NOW_IS_IGNORED, Session, no_page, stamps};
 use crate::backend::{NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::members::fit_replication;
@@ -175,7 +175,14 @@ impl Session {
     #[inline]
     fn submit_bound(&self, execution: &Execution<'_, '_>, mut bound: Bound) -> Result<(), Error> {
         let &Execution { statement, prepared, schema, values, reply_options, version, .. } = execution;
+        if !bound.unguarded.is_empty() && version >= ClusterVersion::V7 {
+            self.require_kept_deletions(&bound, prepared, schema)?;
+        }
         let concealment = self.concealment(execution, &bound);
+        let is_row_write = bound.kind == TxnKind::Write && execution.quorum.is_none() && statement.ddl().is_none();
+        let has_request_id = reply_options.asked.request_id.is_some();
+        let stamp = || self.stamp((statement, values), execution.parameters, (&bound, schema), has_request_id);
+        let stamp = is_row_write.then(stamp).flatten();
         if let Some(request_id) = reply_options.asked.request_id {
             bound = bound.once(&self.once(request_id, statement, values))?;
         }
@@ -203,11 +210,13 @@ impl Session {
             return Ok(());
         }
         if let Some(program) = bound.program {
+            reply.stamp = stamp;
             crate::guessing::begin(Rc::clone(&self.server), reply, *program, prepared.schema_version());
             return Ok(());
         }
         let leaves_quorum = ddl.and_then(|ddl| ddl.leaves_quorum(schema));
-        let txn = NewTxn { leaves_quorum, ..reply.txn(bound) };
+        let stamp = stamp.map(|stamp| stamps::completed(stamp, &bound.keys));
+        let txn = NewTxn { leaves_quorum, stamp, ..reply.txn(bound) };
         if let Some(follower_change) = follower_change {
             follower_change.submit(reply, txn);
         } else if let Some(timed_drop) = timed_drop {
@@ -266,7 +275,7 @@ impl Session {
         if let Some(warning) = statement.ddl().and_then(|ddl| ddl.feed_warning(schema, version)) {
             reply.warn(warning);
         }
-        if version >= ClusterVersion::V3 && bound.oldest_unguarded.is_some_and(|at| self.is_late(at)) {
+        if version >= ClusterVersion::V3 && bound.unguarded.iter().any(|(_, oldest)| self.is_late(*oldest)) {
             reply.warn(LATE_WRITE.to_owned());
         }
     }

@@ -1,9 +1,9 @@
-//! Requests that wait for a schema refresh, for memory, for their role's share or for another thread, and are then attempted again.
+//! Requests that wait for the schema, for memory, for their role's share or for another thread, and are then attempted again.
 //!
 //! An attempt that cannot go on calls [`Session::defer`] and returns its error. It must have had no effect.
 
 use super::aside::{Ready, Work};
-use super::{Session, Step};
+use super::{Session, Step, kept_deletions};
 use crate::envelope::Header;
 use crate::error::Error;
 use crate::limits::admission::Permit;
@@ -13,6 +13,7 @@ use crate::request::Request;
 use crate::server::{Server, size_of_values};
 use crate::statement::Statement;
 use cql_txn::Value;
+use protocol::TableId;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -30,6 +31,8 @@ pub(super) enum Deferral {
     Memory,
     Share,
     Work(Work),
+    /// This table must keep its deletions.
+    KeptDeletions(TableId),
 }
 
 /// What a request has got while it waited.
@@ -156,6 +159,9 @@ impl Progress {
     async fn advance(&mut self, server: &Server, retry: &mut Retry, deferral: Option<Deferral>) -> Result<(), Error> {
         self.rounds += 1;
         self.ready = None;
+        if let Some(Deferral::KeptDeletions(table)) = deferral {
+            kept_deletions::turn_on(server, table).await?;
+        }
         if self.turn.is_none() {
             let bytes = retry.body.len();
             let began = Instant::now();
