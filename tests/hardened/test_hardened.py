@@ -8,7 +8,7 @@ import subprocess
 from cassandra import InvalidRequest, Unauthorized
 from cassandra.query import BatchStatement, SimpleStatement
 
-from ..launcher import LOGINS, TIMEOUT_S
+from ..launcher import HOST, LOGINS, TIMEOUT_S, replication
 from .base import VARIANTS, FourNodesTest
 from .cluster import NODES
 
@@ -186,6 +186,22 @@ class HardenedTest(FourNodesTest):
         nodes.wait_for(2, "/metrics", "accordd_hardened_policy_epoch 2")
         self.assertIn("serves only hardened tables", nodes.log(2))
         self.assertEqual(self.cql("UPDATE k.t SET s = 's' WHERE p = 1; SELECT s, v FROM k.t WHERE p = 1"), ["s,a"])
+
+    def test_a_node_that_is_told_that_it_is_outdated_refills_itself(self):
+        nodes = self.begin('[quorum]\nhint_window = "0s"')
+        self.cql("INSERT INTO k.t (p, c, v) VALUES (1, 1, 'a')")
+        nodes.kill(4)
+        shutil.copytree(nodes.dir / "node-4", nodes.dir / "copy")
+        nodes.start(4)
+        nodes.run("cql", f"--contact={HOST}:{nodes.client_port(4)}", "-e", f"CREATE KEYSPACE later {replication(4)}")
+        nodes.kill(4)
+        self.cql("DELETE FROM k.t WHERE p = 1")
+        shutil.rmtree(nodes.dir / "node-4")
+        shutil.move(nodes.dir / "copy", nodes.dir / "node-4")
+        nodes.serve(4)
+        nodes.wait_for_node(4, "has refilled", lambda: "has refilled its hardened tables" in nodes.log(4))
+        self.assertIn("serves only hardened tables", nodes.log(4))
+        nodes.wait_for(4, "/metrics", r"accordd_repaired_entries_total [1-9]")
 
     def test_the_demo_catches_its_liar_and_serve_cannot_lie(self):
         binary = os.environ["ACCORDD_BINARY"]

@@ -25,7 +25,6 @@ class BatchStallTest(OperationsTest):
         return sorted(int(value) for value in self.nodes.cql(f"SELECT v FROM {table}"))
 
     def begin_replays(self) -> None:
-        wait_until("the build is done", lambda: self.nodes.cql("SELECT state FROM accord.view_builds") == ["done"])
         self.nodes.shut_down(*self.nodes.ids)
         for node in self.nodes.ids:
             file = self.box.dir / self.nodes.config_file(node)
@@ -36,27 +35,31 @@ class BatchStallTest(OperationsTest):
         wait_until("the table has the whole batch", lambda: self.values(table) == list(range(PARTITIONS)))
         wait_until("the logs are empty", lambda: self.nodes.total("accordd_batch_log_entries") == 0)
 
-    def is_reported(self) -> bool:
-        return "batch_stalled" in self.box.attempt("status", self.nodes.config, "--json").stdout
+    def build_state(self) -> str:
+        return self.nodes.cql("SELECT state FROM accord.view_builds")[0]
 
     def test_a_replay_maintains_a_new_view(self) -> None:
         self.interrupt_a_batch()
         query = "SELECT * FROM one.t WHERE v IS NOT NULL AND p IS NOT NULL PRIMARY KEY (v, p)"
         self.nodes.cql(f"CREATE MATERIALIZED VIEW one.by_v AS {query}")
+        wait_until("the build is done", lambda: self.build_state() == "done")
         self.begin_replays()
         self.assert_completed("one.by_v")
 
-    def test_a_duplicate_is_reported_until_the_other_row_is_deleted(self) -> None:
+    def test_a_unique_index_waits_for_the_batch_and_finds_its_duplicate(self) -> None:
         missing = self.interrupt_a_batch()
-        self.nodes.cql(f"INSERT INTO one.t (p, v) VALUES (100, {missing}); CREATE UNIQUE INDEX u ON one.t (v)")
+        nodes = self.nodes
+        nodes.cql(f"INSERT INTO one.t (p, v) VALUES (100, {missing})")
+        create = "CREATE UNIQUE INDEX u ON one.t (v)"
+        self.box.attempt("cql", *nodes.contacts(), "--timeout=1", "-e", create)
+        wait_until("the build waits", lambda: "waits for the logged batches" in nodes.log(1))
         self.begin_replays()
-        wait_until("status reports the batch", self.is_reported)
-        wait_until("a node logs it", lambda: any("replays keep failing" in self.nodes.log(n) for n in self.nodes.ids))
-        self.assertEqual(self.nodes.cql(f"SELECT v FROM one.t WHERE p = {missing}"), [])
+        wait_until("the build has failed", lambda: self.build_state() == "failed")
 
-        self.nodes.cql("DELETE FROM one.t WHERE p = 100")
+        nodes.cql("DELETE FROM one.t WHERE p = 100")
         self.assert_completed("one.t")
-        wait_until("the report ends", lambda: not self.is_reported())
+        nodes.cql(create)
+        self.assertEqual(self.build_state(), "done")
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ python_tests! { tables = "tests.hardened.test_hardened.HardenedTest":
     half_of_the_nodes_confirm_nothing,
     a_node_without_data_gets_the_policy_and_refills_itself,
     a_node_whose_accord_state_is_broken_serves_hardened_tables,
+    a_node_that_is_told_that_it_is_outdated_refills_itself,
     the_demo_catches_its_liar_and_serve_cannot_lie,
 }
 

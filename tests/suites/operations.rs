@@ -81,7 +81,16 @@ python_tests! { view_copies = "tests.operations.test_view_copies.ViewCopyTest":
 
 python_tests! { batch_stall = "tests.operations.test_batch_stall.BatchStallTest":
     a_replay_maintains_a_new_view,
-    a_duplicate_is_reported_until_the_other_row_is_deleted,
+    a_unique_index_waits_for_the_batch_and_finds_its_duplicate,
+}
+
+python_tests! { absence = "tests.operations.test_deleted_rows.AbsenceTest":
+    a_node_that_was_away_for_eleven_days_brings_no_row_back,
+    a_node_that_returns_after_the_grace_repairs_itself,
+}
+
+python_tests! { repeated_timestamp = "tests.operations.test_deleted_rows.RepeatedWriteTest":
+    a_write_with_a_timestamp_does_not_undo_a_plain_deletion,
 }
 
 python_tests! { batch_backup = "tests.operations.test_batch_backup.BatchBackupTest":

@@ -8,6 +8,8 @@
 //! Every node runs a builder. To save work, each waits for those of a lower [rank](Builder::set_rank), but only while the
 //! schema shows progress. No node can therefore hold a build or a fence up, whatever is wrong with it.
 //!
+//! A unique index stays announced until the logged batches from before it have ended, because it could reject their replays.
+//!
 //! The builder also confirms each [`Fence`] of a base, and keeps the values of rows out of the schema.
 
 mod copy;
@@ -100,6 +102,8 @@ struct Job {
     /// Present once the writers of the stage before are gone.
     copy: Option<Copy>,
     has_stored_duplicates: bool,
+    /// Whether it is an announced unique index on a table that logged batches may have written.
+    awaits_batches: bool,
     due: Micros,
     reported_at: Micros,
     /// The progress in the schema, and since when it has been that.
@@ -126,6 +130,8 @@ pub struct Builder {
     polled_at: Micros,
     cluster_version: ClusterVersion,
     resume_at: Micros,
+    /// See [`Self::set_batches_ended`].
+    batches_ended: u64,
 }
 
 fn stage_of(table: &Table) -> Option<Stage> {
@@ -138,6 +144,11 @@ fn stage_of(table: &Table) -> Option<Stage> {
         build if build.quoting_reason().is_some() => Some(Stage::Redacting),
         _ => (table.is_followed() && !table.has_views_or_images()).then_some(Stage::Releasing),
     }
+}
+
+fn may_reject_batches(keyspace: &Keyspace, view: &Table) -> bool {
+    let base = view.view().filter(|view| view.is_unique()).and_then(|index| keyspace.tables.get(index.base));
+    base.is_some_and(|base| base.sets_keep_deletions())
 }
 
 impl Builder {
@@ -154,6 +165,7 @@ impl Builder {
             last: Default::default(),
             cluster_version: ClusterVersion::V4,
             resume_at: Micros(0),
+            batches_ended: u64::MAX,
         }
     }
 
@@ -181,6 +193,17 @@ impl Builder {
         self.cluster_version = self.cluster_version.max(version);
     }
 
+    /// Sets the version of the schema before which all logged batches have ended. A host without batches need not call it.
+    pub fn set_batches_ended(&mut self, version: u64) {
+        self.batches_ended = version;
+    }
+
+    /// The lowest version of the schema for whose older batches a build waits.
+    pub fn awaited_batches(&self) -> Option<u64> {
+        let awaited = self.jobs.values().filter(|job| job.awaits_batches).map(|job| job.version);
+        awaited.filter(|version| *version > self.batches_ended).min()
+    }
+
     /// Whether it works on a build or a fence. [`Self::poll`] is then due every few milliseconds.
     pub fn is_busy(&self) -> bool {
         let is_urgent = |job: &Job| !matches!(job.stage, Stage::Releasing | Stage::Redacting);
@@ -206,6 +229,7 @@ impl Builder {
                 version: schema.version,
                 copy: None,
                 has_stored_duplicates: false,
+                awaits_batches: stage == Stage::Announced && may_reject_batches(keyspace, table),
                 due,
                 reported_at: now,
                 stored: (table.build(), due),
@@ -251,6 +275,7 @@ impl Builder {
                 Stage::Releasing => ViewChange::Release,
                 Stage::Redacting if self.cluster_version < ClusterVersion::V5 => continue,
                 Stage::Redacting => ViewChange::Redact,
+                _ if job.awaits_batches && job.version > self.batches_ended => continue,
                 _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), awaited) => continue,
                 Stage::Fencing(fence) => ViewChange::Confirm(*id, fence),
                 Stage::Announced => ViewChange::Advance(*id, Build::Copying { through: None, rows: 0 }),

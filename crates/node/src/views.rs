@@ -7,16 +7,20 @@ use crate::workers::Worker;
 use cql_server::{Answer, NewTxn};
 use cql_txn::program::{BuildTask, Builder, TaskResult};
 use protocol::message::KeysListed;
-use protocol::{NoHooks, NodeSet};
+use protocol::{Micros, NoHooks, NodeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+use tracing::info;
 
 /// The pause between two polls of the builder, with and without a view to build.
 const BUSY_POLL: Duration = Duration::from_millis(5);
 const IDLE_POLL: Duration = Duration::from_millis(100);
+
+/// The interval at which the node logs that a build waits for batches.
+const REPORT_PERIOD: Micros = Micros::from_secs(5);
 
 /// The service that builds views and unique indexes.
 pub(crate) struct Views {
@@ -33,8 +37,25 @@ pub(crate) async fn run_builder(views: Views) {
 }
 
 async fn drive(views: &Views, mut builder: Builder) {
+    builder.set_batches_ended(0);
     let now = || views.view.time.now().mono;
+    let mut report_at = None;
     loop {
+        if let Some(version) = builder.awaited_batches()
+            && let Some(holders) = views.worker.quorum.holders_of_batches_before(version).await
+        {
+            if holders.is_empty() {
+                builder.set_batches_ended(version);
+            } else if now() >= *report_at.get_or_insert(now() + REPORT_PERIOD) {
+                report_at = None;
+                let nodes = Vec::from_iter(holders.iter().map(|node| node.0));
+                info!(
+                    "the build of a unique index waits for the logged batches of nodes {nodes:?}; start those that are down"
+                );
+            }
+        } else {
+            report_at = None;
+        }
         builder.set_rate(views.view.reloaded.load().cluster.stream_rate);
         builder.set_cluster_version(*views.view.cluster_version.borrow());
         let statuses = views.topology.statuses();

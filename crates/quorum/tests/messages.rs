@@ -175,6 +175,19 @@ fn a_limited_read_and_its_refusal_keep_their_bytes() {
 }
 
 #[test]
+fn the_announcements_of_cluster_version_7_keep_their_bytes() {
+    for (message, pinned) in [
+        (Message::CaughtUp { own: 7, floor: 5 }, &b"\xd0\x01\x81\xa8CaughtUp\x92\x07\x05"[..]),
+        (Message::BatchesEnded(7), b"\xd0\x01\x81\xacBatchesEnded\x07"),
+    ] {
+        let mut bytes = Vec::new();
+        message.encode(&mut bytes);
+        assert_eq!(bytes, pinned);
+        assert_eq!(Message::decode(&bytes), Some(message));
+    }
+}
+
+#[test]
 fn a_comparison_has_its_ranges_last() {
     let from = EntryPosition::start_of(Key::with_token(4, Token(-5), TableId(6), b"key"));
     let ranges = vec![Range { group: 4, start: Some(Token(1)), end: Token(2) }];

@@ -270,6 +270,12 @@ pub enum Message {
     ReadWithin { id: u64, read: Read, form: Form, limit: u32 },
     /// The size of an answer that exceeds the limit of its `ReadWithin`.
     Withheld { id: u64, bytes: u32 },
+    /// The times, in microseconds since 1970, before which the sender and all members have every deletion of the quorum
+    /// tables. Requires cluster version 7.
+    CaughtUp { own: u64, floor: u64 },
+    /// The sender has no logged batch on a table with a view or unique index in this version of the schema. Requires
+    /// cluster version 7.
+    BatchesEnded(u64),
 }
 
 /// Which end of a message waits, and for which request.
@@ -300,6 +306,7 @@ impl Message {
             | Self::RangeRead { id, .. }
             | Self::Page { id, .. } => Some(Waiter::Receiver(id)),
             Self::Epoch(_) | Self::Policy(_) | Self::Dropped { .. } => None,
+            Self::CaughtUp { .. } | Self::BatchesEnded(_) => None,
         }
     }
 

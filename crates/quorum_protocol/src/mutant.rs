@@ -143,4 +143,12 @@ pub enum Mutant {
     RemoteReplicaCounts,
     /// A refill merges a majority of all replicas, but not of its own data centre.
     RefillIgnoresDataCentre,
+    /// A replica purges a tombstone after `gc_grace_seconds` although a member has been away since it was made.
+    PurgeIgnoresAbsence,
+    /// A node that was away announces that it has caught up, without a repair.
+    ReturnedReplicaSkipsRepair,
+    /// The build of a unique index goes on although a node holds an older logged batch.
+    IndexOvertakesBatch,
+    /// The build of a unique index does not wait for a node that is down, and may hold such a batch.
+    IndexIgnoresAbsentHolder,
 }

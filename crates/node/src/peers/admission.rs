@@ -323,6 +323,13 @@ impl Admission {
         Some((peer, state.refusal?))
     }
 
+    /// The peers that have seen a later or another journal of this node.
+    pub(crate) fn witnesses_of_other_journal(&self) -> protocol::NodeSet {
+        let Some(network) = self.network.get() else { return protocol::NodeSet::new() };
+        let has_seen = |state: LinkState| state.refusal.is_some_and(|refusal| refusal.kind == RefusalKind::Journal);
+        network.links.all().iter().filter(|(_, link)| has_seen(link.state())).map(|(peer, _)| *peer).collect()
+    }
+
     /// Returns the reason to exit if a peer has refused this process permanently.
     pub(crate) fn fatal_refusal(&self) -> Option<String> {
         let (peer, refusal) = self.permanent_refusal()?;

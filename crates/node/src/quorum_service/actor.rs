@@ -9,7 +9,7 @@ use crate::lock::lock;
 use actix::{Actor, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwap;
 use cql_txn::Schema;
-use protocol::{Budget, ClusterVersion, Epoch, Hlc, NodeSet, Now, TableId};
+use protocol::{Budget, ClusterVersion, Epoch, NodeSet, Now, TableId};
 use quorum::{Done, Effect, Format, Input, Node, Page, Sealed};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -375,8 +375,9 @@ impl QuorumActor {
             }
             Effect::Read(ticket, key, query) => {
                 let query = Format::query_body(query, self.machine.read_limit(ticket));
+                let horizon = self.machine.horizon(key.table, now.wall);
                 if let Some(part) = self.part_for(store_of(key.table), ticket) {
-                    part.read(ticket, key, query, Hlc(now.wall.0))?;
+                    part.read(ticket, key, query, horizon)?;
                 }
             }
             Effect::List(ticket, list) => {
@@ -390,11 +391,13 @@ impl QuorumActor {
                     Some(inboxes.read_range(index, read).await?.map(Done::RangeRead))
                 });
             }
-            Effect::Scan(ticket, table, fetch) => self.gather(ticket, table, async move |inboxes, index| {
-                let horizon = Hlc(now.wall.0);
-                let pager = inboxes.pager(index, fetch, horizon).await?;
-                spawn_blocking(move || Ok(Done::Scanned(Page::of(pager()?, table, horizon)))).await.ok()
-            }),
+            Effect::Scan(ticket, table, fetch) => {
+                let horizon = self.machine.horizon(table, now.wall);
+                self.gather(ticket, table, async move |inboxes, index| {
+                    let pager = inboxes.pager(index, fetch, horizon).await?;
+                    spawn_blocking(move || Ok(Done::Scanned(Page::of(pager()?, table, horizon)))).await.ok()
+                });
+            }
             Effect::Audit(ticket, audit) => {
                 let inboxes = Arc::clone(&self.inboxes);
                 spawn_blocking(move || inboxes.give(Input::Done(ticket, Done::Audited(audit.run()))));

@@ -190,6 +190,9 @@ impl FirstWorker {
 
     pub(super) fn every_second(&mut self, machine: &Node) {
         self.record_positions();
+        if let Some(upkeep) = &self.upkeeps[0] {
+            upkeep.checkpointer.purge_limit.set(machine.purge_limit());
+        }
         self.stores.snapshots.expire();
         self.service.streamed.set(machine.streamed());
         let stores = || self.upkeeps.iter().flatten().map(|upkeep| &upkeep.store);

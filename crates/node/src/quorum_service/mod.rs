@@ -288,7 +288,7 @@ impl QuorumService {
         self.push(Input::SchemaConfirmed);
     }
 
-    /// Sets the cluster version to which the node attests, and whose formats its batches have.
+    /// Sets the cluster version to which the node attests, and whose formats its batches and messages have.
     pub(crate) fn follow_version(&self, active: protocol::ClusterVersion) {
         if self.version.replace(Some(active)) != Some(active) {
             self.push(Input::Version(active));
@@ -324,6 +324,27 @@ impl QuorumService {
     /// The move for which this node has the rows of all quorum tables of this version of the schema.
     pub(crate) fn streamed(&self, schema_version: u64) -> Option<protocol::Epoch> {
         self.streamed.get().filter(|(_, version)| *version >= schema_version).map(|(since, _)| since)
+    }
+
+    /// See [`quorum::Node::holders_of_batches_before`]. `None` if the node is stopping.
+    pub(crate) async fn holders_of_batches_before(&self, version: u64) -> Option<protocol::NodeSet> {
+        self.inboxes.visit(0, move |actor| actor.machine.holders_of_batches_before(version)).await
+    }
+
+    /// Makes the next start refill the hardened tables, if more `witnesses` than can lie have found the node's data outdated.
+    /// A single liar could otherwise stop the reads of every replica. Returns false if it needs more witnesses.
+    pub(crate) fn refill_hardened_at_start(&self, witnesses: &protocol::NodeSet) -> bool {
+        let members = self.policy_members();
+        if members.is_empty() {
+            return true;
+        }
+        if witnesses.count_in(&members) <= quorum::hardened::faults_tolerated(members.len()) {
+            return false;
+        }
+        if let Err(error) = completeness::mark_refilling(&self.data_dir.join(store::DIRS[1])) {
+            tracing::warn!("cannot record that the hardened tables are outdated: {error}; move their directory away");
+        }
+        true
     }
 
     /// Whether `node` is this node, or a connected peer that serves these tables.

@@ -82,8 +82,10 @@ impl Upkeep {
             Arc::clone(log),
             durable_rx.clone(),
         ));
-        // Only the clock limits the purging of these tables.
-        checkpointer.purge_limit.set(Hlc(u64::MAX));
+        // The store of quorum tables purges nothing until it has a limit from the state machine.
+        if schema.is_none() {
+            checkpointer.purge_limit.set(Hlc(u64::MAX));
+        }
         let growth_max = JOURNAL_GROWTH.min(setup.config.journal.max_bytes / 4);
         Self {
             checkpointing: spawn_local(

@@ -30,6 +30,9 @@ use tracing::{debug, info};
 /// Interval for checking the clock reservation and schema agreement. A reservation lasts for seconds.
 const TICK: Duration = Duration::from_millis(50);
 
+/// How long a node that a peer has found outdated waits for the verdicts of the others.
+const WITNESS_WAIT: Duration = Duration::from_secs(2);
+
 /// Interval between sync points.
 const SYNC_POINT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -74,13 +77,29 @@ pub(super) async fn tick(reservations: Rc<Reservations>, services: Rc<NodeServic
             return fatal(why);
         }
         if let Some(why) = services.admission.fatal_refusal().or_else(|| services.admission.data_dir_moved()) {
+            note_outdated(&services).await;
             return fatal(why);
         }
+        services.quorum.follow_version(*services.view.cluster_version.borrow());
         alarm.poll(&services.admission, services.view.time.now().mono);
         let sends = services.schema.poll(|node| services.view.presence.counts_on(node));
         if !sends.is_empty() {
             services.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
         }
+    }
+}
+
+/// A node with outdated data goes on to serve its hardened tables, and must refill them first.
+async fn note_outdated(services: &NodeServices) {
+    let deadline = Instant::now() + WITNESS_WAIT;
+    loop {
+        let witnesses = services.admission.witnesses_of_other_journal();
+        // A node that is admitted votes, and so must stop at once.
+        let may_wait = !services.admission.is_admitted() && Instant::now() < deadline;
+        if witnesses.is_empty() || services.quorum.refill_hardened_at_start(&witnesses) || !may_wait {
+            return;
+        }
+        sleep(TICK).await;
     }
 }
 

@@ -15,8 +15,9 @@ use protocol::{Bytes, Entry, Key, Micros, NodeSet, Range, SOLE_ENTRY, TableId, T
 use quorum_protocol::codec::encoded;
 use quorum_protocol::message::{Status, Write};
 use quorum_protocol::query::{Answer, Query};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const TABLE: TableId = TableId(3);
 
@@ -86,6 +87,7 @@ pub(super) struct Logged {
 #[derive(Debug)]
 struct Held {
     bytes: usize,
+    tables: BTreeSet<TableId>,
     replay_at: Micros,
     pause: Micros,
     /// The replicas that it waits for; see [`await_replicas`].
@@ -110,6 +112,11 @@ impl BatchLog {
 
     pub(super) fn stalled(&self) -> usize {
         self.stalled
+    }
+
+    /// The tables that the batches write, with repetitions.
+    pub(super) fn tables(&self) -> impl Iterator<Item = TableId> {
+        self.held.values().flat_map(|held| &held.tables).copied()
     }
 
     pub(super) fn remove(&mut self, key: &Key) {
@@ -145,13 +152,27 @@ pub(super) fn replay_delay(context: &Context) -> Micros {
     context.config.timeout + context.config.timeout
 }
 
-/// Adds a stored batch to the index.
-pub(super) fn hold(context: &mut Context, key: &Key, bytes: usize) {
+/// Adds a row that an earlier process has stored to the index.
+pub(super) fn hold_stored(context: &mut Context, key: &Key, row: &[u8]) {
+    let value = by_timestamp::first_value(row).ok().flatten();
+    hold(context, key, row.len(), value.unwrap_or_default());
+}
+
+/// The tables of the batch that is stored as `value`. It copies none of the entries.
+fn tables_in(value: &[u8]) -> BTreeSet<TableId> {
+    type Keys = Vec<(Key, IgnoredAny)>;
+    let with_terms = quorum_protocol::decode::<(u8, Keys, IgnoredAny)>(value).map(|(_, keys, _)| keys);
+    let keys = with_terms.or_else(|| quorum_protocol::decode::<(u8, Keys)>(value).map(|(_, keys)| keys));
+    keys.into_iter().flatten().map(|(key, _)| key.table).collect()
+}
+
+fn hold(context: &mut Context, key: &Key, bytes: usize, value: &[u8]) {
     let pause = replay_delay(context);
     let log = &mut context.batch_log;
     if !log.held.contains_key(key) {
         log.bytes += bytes;
-        let held = Held { bytes, replay_at: context.now.mono + pause, pause, awaited: NodeSet::new(), replays: 0 };
+        let replay_at = context.now.mono + pause;
+        let held = Held { bytes, tables: tables_in(value), replay_at, pause, awaited: NodeSet::new(), replays: 0 };
         log.held.insert(key.clone(), held);
     }
 }
@@ -194,7 +215,7 @@ pub(super) fn admit(context: &mut Context, write: &Write) -> Result<(), Status> 
     if is_full && !held.is_empty() && !held.contains_key(&write.key) {
         return Err(Status::Busy);
     }
-    hold(context, &write.key, value.len());
+    hold(context, &write.key, value.len(), value);
     Ok(())
 }
 
@@ -339,7 +360,7 @@ mod tests {
     #[test]
     fn a_log_of_512_mib_refuses_batches_until_one_has_left() {
         let node = &mut node();
-        hold(&mut node.context, &key(0), (512 << 20) - 1000);
+        hold(&mut node.context, &key(0), (512 << 20) - 1000, &[]);
         assert_eq!(failure_of(node, 500), None);
         assert_eq!(failure_of(node, 500), Some(Failure::Unlogged { required: 1, received: 0 }));
         let removal = removal(&node.context, key(0));
@@ -365,11 +386,11 @@ mod tests {
     fn batches_wait_for_replicas_only_in_half_of_the_log() {
         let context = &mut node().context;
         let awaited = || NodeSet::from_iter([NodeId(2), NodeId(3)]);
-        hold(context, &key(0), 256 << 20);
+        hold(context, &key(0), 256 << 20, &[]);
         assert!(await_replicas(context, &key(0), awaited()));
         assert!(context.batch_log.take_due(PAUSE_MAX, &awaited()).is_empty());
         assert_eq!(context.batch_log.take_due(PAUSE_MAX, &NodeSet::from_iter([NodeId(2)])), [key(0)]);
-        hold(context, &key(1), 1);
+        hold(context, &key(1), 1, &[]);
         assert!(!await_replicas(context, &key(1), awaited()));
     }
 
@@ -384,6 +405,7 @@ mod tests {
         assert_eq!(encode(&writes, Some(&terms)), with_terms);
         assert_eq!(terms.receipt(&key(0x0102), 3).id, 0x0102_0000_0003_u128.to_be_bytes());
         for terms in [None, Some(terms)] {
+            assert_eq!(tables_in(&encode(&writes, terms.as_ref())), [TableId(64)].into());
             assert_eq!(decode(&encode(&writes, terms.as_ref())), Some((writes.clone(), terms)));
         }
     }

@@ -21,7 +21,7 @@ use super::{Done, Effect, Failure, Outcome, PERIOD};
 use cql_txn::by_timestamp::{self, Undecodable, WriteOrigin};
 use cql_txn::{Storage, Table};
 use protocol::message::{EntryPosition, FetchEntries};
-use protocol::{Blob, Bytes, ClusterVersion, Entry, Key, Micros, NodeSet, Size, Token, invariant};
+use protocol::{Blob, Bytes, ClusterVersion, Entry, Key, Micros, NodeSet, Size, TableId, Token, invariant};
 use quorum_protocol::Consistency;
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::message::Write;
@@ -206,6 +206,14 @@ impl Batches {
         self.awaited.contains_key(&ticket)
     }
 
+    /// Whether a batch that this slice coordinates, or has yet to find in the stored log, may write a wanted table.
+    pub(super) fn may_write(&self, is_wanted: impl Fn(TableId) -> bool) -> bool {
+        let is_scanning = self.unscanned.is_some() || self.awaited.values().any(|of| matches!(of, Awaited::Page(_)));
+        let unlogged = self.active.values().flat_map(|batch| batch.writes.iter().flatten()).map(|(key, _)| key);
+        let logged = self.active.values().flat_map(|batch| &batch.partitions).map(|partition| &partition.key);
+        is_scanning || unlogged.chain(logged).any(|key| is_wanted(key.table))
+    }
+
     /// Finds the batches that an earlier process has logged.
     pub(super) fn recover(&mut self) {
         let first = Key::with_token(batch_log::RANGE.group, Token(i64::MIN), batch_log::TABLE, &[]);
@@ -222,7 +230,7 @@ impl Batches {
             self.scan(context, from);
         }
         if self.due.is_empty() {
-            let down: NodeSet = members(context).iter().filter(|node| !context.is_live(*node)).collect();
+            let down: NodeSet = context.members().iter().filter(|node| !context.is_live(*node)).collect();
             self.due = context.batch_log.take_due(context.now.mono, &down);
         }
     }
@@ -286,10 +294,6 @@ fn row_to_capture(context: &Context, record: &Write) -> Option<Bytes> {
     (is_wanted && row.len() <= CAPTURED_BYTES_MAX).then(|| row.clone())
 }
 
-fn members(context: &Context) -> NodeSet {
-    context.config.topology.nodes().iter().map(|(node, _)| *node).collect()
-}
-
 fn check_available(context: &Context, writes: &Writes, level: Consistency) -> Result<(), Failure> {
     for (key, _) in writes.iter().filter(|(key, _)| storage_of(context, key) == Some(Storage::Quorum)) {
         Quorums::of_write(context, key, level)?.check_available(context)?;
@@ -322,6 +326,7 @@ impl Coordinator {
         level: Consistency,
     ) -> Result<(), Failure> {
         invariant!(!writes.is_empty(), "a batch without writes needs no log");
+        context.refuse_views(&writes)?;
         check_available(context, &writes, level)?;
         let terms = terms_of(context, &client.origin, &writes);
         let record = batch_log::record(context, &writes, terms.as_ref());
@@ -336,9 +341,8 @@ impl Coordinator {
     /// This node and up to two others: the healthy ones first, and then those of its data centre.
     fn holders(&self, context: &Context, key: &Key) -> NodeSet {
         let own = context.config.id;
-        let members = members(context);
-        let mut others: ReplicaOrder =
-            context.live.iter().filter(|node| *node != own && members.contains(*node)).collect();
+        let live = |node: &_| context.live.contains(*node);
+        let mut others: ReplicaOrder = context.members().iter().filter(|node| *node != own).filter(live).collect();
         let first = key.routing.token.0.cast_unsigned().checked_rem(others.len() as u64).unwrap_or(0);
         others.rotate_left(first as usize);
         others.sort_by_key(|node| {
@@ -388,7 +392,7 @@ impl Coordinator {
         match (self.batches.awaited.remove(&ticket), done) {
             (Some(Awaited::Page(_)), Done::Scanned(page)) => {
                 for (at, value) in &page.entries {
-                    batch_log::hold(context, &at.key, value.len());
+                    batch_log::hold_stored(context, &at.key, value);
                 }
                 if let Some(next) = page.next {
                     self.batches.scan(context, next);
@@ -405,7 +409,7 @@ impl Coordinator {
 
     fn replay(&mut self, context: &mut Context, key: &Key, answer: &[u8]) {
         // A node that is cut off waits, because it may be the only one that holds the batch.
-        let has_holders = self.holders(context, key).len() >= members(context).len().min(2);
+        let has_holders = self.holders(context, key).len() >= context.members().len().min(2);
         match batch_log::open(key, answer) {
             Ok(Some(logged)) if has_holders && check_available(context, &logged.writes, Consistency::ONE).is_ok() => {
                 return self.log(context, None, Consistency::ONE, logged);

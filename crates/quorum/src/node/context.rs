@@ -3,13 +3,15 @@
 use super::batch_log::BatchLog;
 use super::fence::Fences;
 use super::handover::Handover;
+use super::older_batches::OlderBatches;
+use super::purging::{Floor, Purging};
 use super::refill::Refills;
 use super::slices::{Content, Internal, Slices};
 use super::sources::{Comparison, Merges};
 use super::{Config, Counts, Culprit, Effect, Evidence};
 use auth::{ClusterId, NodeSecrets};
 use cql_txn::mode_change::ModeChange;
-use cql_txn::{Schema, Storage};
+use cql_txn::{Build, Schema, Storage};
 use protocol::{Bytes, ClusterVersion, Distances, Micros, NodeId, NodeSet, Now, TableId, Topology};
 use quorum_protocol::hardened::{Crypto, Policy, Rules};
 use quorum_protocol::message::{Interval, Message};
@@ -32,6 +34,8 @@ pub(super) struct Plain {
     pub(super) is_quorum: bool,
     pub(super) gc_grace: Micros,
     pub(super) change: Option<ModeChange>,
+    /// See [`cql_txn::Table::has_views_or_images`].
+    pub(super) has_views: bool,
 }
 
 pub(super) struct Context {
@@ -64,6 +68,9 @@ pub(super) struct Context {
     /// The replication groups of the keyspaces with NetworkTopologyStrategy.
     pub(super) groups_per_data_centre: BTreeSet<u8>,
     pub(super) batch_log: BatchLog,
+    pub(super) older_batches: OlderBatches,
+    pub(super) purging: Purging,
+    pub(super) floor: Floor,
     pub(super) crypto: Crypto,
     pub(super) counts: Counts,
     pub(super) handover: Handover,
@@ -110,6 +117,9 @@ impl Context {
             data_centres: Vec::new(),
             groups_per_data_centre: BTreeSet::new(),
             batch_log: BatchLog::default(),
+            older_batches: OlderBatches::default(),
+            purging: Purging::default(),
+            floor: Floor::default(),
             counts: Counts::default(),
             handover: Handover::default(),
             merges: Merges::default(),
@@ -168,13 +178,17 @@ impl Context {
             is_quorum: table.storage() == Storage::Quorum,
             gc_grace: Micros::from_secs(table.gc_grace().into()),
             change: table.mode_change(),
+            has_views: table.has_views_or_images(),
         };
         let is_starting = self.schema.is_none() || self.refills.is_unconfirmed(false);
         let old = self.schema.take().unwrap_or_else(|| Arc::new(Schema::new(schema.largest_group)));
         let changed = schema.changed_tables(&old);
         for (_, table) in changed.old {
             self.tables.remove(&table.id);
+            self.older_batches.indexes.remove(&table.id);
         }
+        let announced = changed.new.iter().filter(|table| table.is_hidden() && table.build() == Build::Announced);
+        self.older_batches.indexes.extend(announced.map(|index| index.id));
         self.tables.extend(changed.new.into_iter().map(|table| (table.id, plain(table))));
         let replications = schema.keyspaces.values().map(|keyspace| &keyspace.replication);
         self.groups_per_data_centre = replications.filter(|of| of.is_per_data_centre()).map(|of| of.group()).collect();
@@ -207,6 +221,10 @@ impl Context {
             Some(policy) if Storage::is_hardened(table) => policy.topology(),
             _ => &self.config.topology,
         }
+    }
+
+    pub(super) fn members(&self) -> NodeSet {
+        self.config.topology.nodes().iter().map(|(node, _)| *node).collect()
     }
 
     pub(super) fn is_live(&self, node: NodeId) -> bool {

@@ -10,9 +10,11 @@ mod handover;
 mod hints;
 mod interface;
 mod levels;
+mod older_batches;
 mod pages;
 mod peer_times;
 mod policy;
+mod purging;
 mod quorums;
 mod range;
 mod read;
@@ -264,16 +266,24 @@ impl Node {
             Input::Internal(internal) => self.on_internal(internal),
             Input::Topology(topology, _) if !context.is_first() => context.config.topology = topology,
             Input::Live(live) if !context.is_first() => context.live = live,
-            Input::Tick if !context.is_first() => coordinator.tick(context),
             Input::Hints(to, hints) => coordinator.deliver_hints(context, to, hints),
-            Input::Schema(schema) => context.set_schema(schema),
-            Input::SchemaConfirmed => context.confirm_tables(false),
+            Input::Schema(schema) => {
+                context.set_schema(schema);
+                self.review_older_batches();
+            }
+            Input::SchemaConfirmed => {
+                context.purging.is_schema_confirmed = true;
+                context.confirm_tables(false);
+            }
             // Several workers report it, and it never falls.
             Input::Version(version) => context.version = context.version.max(Some(version)),
             Input::NeverWritten => context.skip_quorum_refill(),
             Input::Topology(topology, moving) => context.set_topology(topology, moving),
             Input::Live(live) => {
                 let connected = live.without(&context.live);
+                if !context.live.without(&live).is_empty() {
+                    context.purging.on_link_broken();
+                }
                 context.live = live;
                 context.merges.on_connected(&connected);
                 policy::announce(context, connected);
@@ -284,7 +294,10 @@ impl Node {
             Input::Abandoned(abandoned) => context.abandoned = abandoned,
             Input::Tick => self.tick(),
             Input::DataCentres(data_centres) => context.data_centres = data_centres,
-            Input::ReplayBatchLog => coordinator.batches.recover(),
+            Input::ReplayBatchLog => {
+                coordinator.batches.recover();
+                self.review_older_batches();
+            }
         }
         if changes_view {
             self.context.has_new_view = true;
@@ -296,13 +309,20 @@ impl Node {
         let Self { context, coordinator, repair, gossip, .. } = self;
         coordinator.tick(context);
         repair.resume(context);
-        if context.now.mono >= self.periodic_at {
-            self.periodic_at = context.now.mono + PERIOD;
+        if context.now.mono < self.periodic_at {
+            return;
+        }
+        self.periodic_at = context.now.mono + PERIOD;
+        if context.is_first() {
             coordinator.hints.load(context);
+            if context.schema.is_some() {
+                context.review_purging(repair);
+            }
             repair.tick(context);
             gossip.tick(context);
             policy::announce(context, context.live.clone());
         }
+        self.review_older_batches();
     }
 
     fn receive(&mut self, from: NodeId, message: Message) {
@@ -333,6 +353,8 @@ impl Node {
             }
             Message::Epoch(epoch) => gossip.on_epoch(context, from, epoch),
             Message::Policy(signed) => gossip.on_policy(context, Sender::Peer(from), &signed),
+            Message::CaughtUp { own, floor } => context.on_caught_up(from, Micros(own), Micros(floor)),
+            Message::BatchesEnded(version) => _ = context.older_batches.of_members.insert(from, version),
             Message::FetchPage { id, request } => replica.pages.serve(context, (from, id), request),
             Message::Page { id, page } => coordinator.pages.on_page(context, (from, id), page),
             Message::Dropped { id, cause } => {

@@ -30,7 +30,7 @@ const YIELD_AFTER: Micros = Micros::from_secs(3);
 const RESEND_TIMEOUTS_MAX: u64 = 2;
 
 /// The first scheduled repair starts this long after the node, or after one period if that is shorter.
-const FIRST_DELAY: Micros = Micros::from_secs(600);
+pub(super) const FIRST_DELAY: Micros = Micros::from_secs(600);
 
 /// A comparison ends once this many more of its steps were useless than useful.
 const USELESS_MAX: i64 = 64;
@@ -186,6 +186,9 @@ impl Repair {
         }
         if self.progress().remaining == 0 {
             self.progress = RepairProgress::default();
+            if scopes.is_empty() && context.schema.is_some() {
+                context.purging.on_full_repair_begun(context.now);
+            }
         }
         for (keyspace, table) in tables {
             let is_named =
@@ -200,6 +203,10 @@ impl Repair {
         self.queue.retain(|(peer, _, key)| queued.insert((*peer, key.table)));
         self.start_next(context);
         Ok(self.progress())
+    }
+
+    pub(super) fn begin_all(&mut self, context: &mut Context) {
+        self.begin(context, &[]).expect("only a name can be refused");
     }
 
     /// Follows a change of this node's view of the cluster.
@@ -283,6 +290,9 @@ impl Repair {
     }
 
     fn note_failure(&mut self, context: &mut Context, session: &Session, why: &'static str) {
+        if session.fill.is_none() && !session.name.is_empty() && !Storage::is_hardened(session.table()) {
+            context.purging.on_comparison_failed();
+        }
         if session.fill.is_some() {
             context.merges.on_failed(session.table(), session.peer, why, context.now.mono);
         } else if !session.name.is_empty() && self.progress.failures.len() < FAILURES_MAX {
@@ -306,8 +316,7 @@ impl Repair {
         }
         if self.period.0 > 0 && now >= *self.due_at.get_or_insert(now + self.period.min(FIRST_DELAY)) {
             self.due_at = Some(now + self.period);
-            // Without names, it cannot fail.
-            let _ = self.begin(context, &[]);
+            self.begin_all(context);
         }
         self.review(context);
     }

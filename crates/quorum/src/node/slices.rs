@@ -8,6 +8,7 @@
 
 use super::fence::Fences;
 use super::handover::Handover;
+use super::purging::Floor;
 use super::refill::Refills;
 use super::shared_replica::Member;
 use super::{Effect, Evidence, Input, Node, Submission, batch_log};
@@ -40,6 +41,8 @@ pub(super) enum Content {
     Hint(NodeId, Vec<u8>),
     Challenge(NodeId, Interval),
     Evidence(Evidence),
+    /// A slice, and the version of the schema before which it has ended its batches.
+    BatchesEnded(usize, u64),
     /// A message of the node to itself.
     Message(Message),
 }
@@ -52,6 +55,7 @@ pub(super) struct View {
     refills: Refills,
     kept_empty: BTreeMap<TableId, Micros>,
     fences: Fences,
+    floor: Floor,
 }
 
 impl Slices {
@@ -167,6 +171,7 @@ impl Node {
             refills: context.refills.clone(),
             kept_empty: self.replica.kept_empty.clone(),
             fences: context.fences.clone(),
+            floor: context.floor,
         });
         let saved = context.out[start..].iter().rposition(|effect| matches!(effect, Effect::SavePolicy(_)));
         let mut at = start + saved.map_or(0, |index| index + 1);
@@ -212,6 +217,7 @@ impl Node {
                 context.refills.clone_from(&view.refills);
                 replica.kept_empty.clone_from(&view.kept_empty);
                 context.add_fences(&view.fences);
+                context.floor = view.floor;
             }
             // Reads and writes are not charged to their connection, and need no privilege.
             Content::Request(number, request) => self.relay(number, Some(request), false, super::Sender::Connection(0)),
@@ -224,6 +230,7 @@ impl Node {
                 self.take(Input::Message(own, message));
             }
             Content::Evidence(evidence) => context.store_evidence(evidence),
+            Content::BatchesEnded(slice, version) => context.on_slice_ended_batches(slice, version),
         }
     }
 }

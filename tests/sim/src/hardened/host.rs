@@ -305,6 +305,14 @@ impl Tables {
     fn read_rows(&mut self, node: NodeId, effect: Effect) {
         let wall = self.now(self.host(node).clock_error).wall;
         let page_size = self.host(node).page_size;
+        // Only the nodes beside Accord learn the cluster version, on which the purging depends.
+        let machine = self.host(node).node.as_ref().filter(|_| self.surroundings.is_some());
+        let horizon = |table| machine.map_or(wall, |machine| Micros(machine.horizon(table, wall).0));
+        let wall = match &effect {
+            Effect::Read(_, key, _) => horizon(key.table),
+            Effect::Scan(_, table, _) => horizon(*table),
+            _ => wall,
+        };
         let input = match effect {
             Effect::Read(ticket, key, query) => {
                 let data = self.rows(node).read(&key, &query, wall);

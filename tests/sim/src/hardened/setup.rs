@@ -113,6 +113,11 @@ impl Setup {
         }
     }
 
+    /// Applies a DDL statement to the schema that Accord stores.
+    pub fn alter(&mut self, text: &str) {
+        self.schema = Arc::new(after_ddl(&self.schema, text));
+    }
+
     /// The settings of a node, with hints and without scheduled repairs.
     pub fn config(&self, id: NodeId) -> Config {
         let secrets = KEYS.nodes[id.0 as usize].clone();

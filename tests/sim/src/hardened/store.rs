@@ -59,7 +59,7 @@ impl Store {
     }
 
     /// Does what a merge of the row files does.
-    pub(crate) fn purge(&mut self, wall: Micros) {
+    pub fn purge(&mut self, wall: Micros) {
         let purged =
             self.0.keys().map(|key| (key.clone(), MemoryPartition(self.purged(key, wall).into_iter().collect())));
         self.0 = purged.collect();

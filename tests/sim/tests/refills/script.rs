@@ -1,8 +1,10 @@
 //! Nodes whose messages arrive at once, unless the test holds them back or drops them. By default they store no hints.
 
-use cql_txn::by_timestamp::{CellChange, PartitionChange, WriteOrigin};
+use cql_txn::by_timestamp::{CellChange, Grace, PartitionChange, WriteOrigin};
 use protocol::message::EntryPosition;
-use protocol::{Bytes, Epoch, Key, Micros, NodeId, NodeSet, Now, Range, Replicas, Shard, ShardMap, Token, Topology};
+use protocol::{
+    Bytes, ClusterVersion, Epoch, Key, Micros, NodeId, NodeSet, Now, Range, Replicas, Shard, ShardMap, Token, Topology,
+};
 use quorum::hardened::{Mutant, Operation, Options, Progress, Verifier};
 use quorum::message::{Cause, Interval, Message, Waiter};
 use quorum::mode_change::PageRequest;
@@ -33,6 +35,8 @@ pub(super) struct Host {
     pub(super) hints: BTreeMap<(NodeId, u64), Bytes>,
     /// Whether it refuses all writes.
     pub(super) is_full: bool,
+    /// Whether its transactions succeed.
+    pub(super) reaches_accord: bool,
 }
 
 pub(super) struct Script {
@@ -55,6 +59,8 @@ pub(super) struct Script {
     pub(super) outcome: Option<Outcome>,
     client: Verifier,
     nonce: u8,
+    /// Without it, a node gets no cluster version at its start, and purges by the clock alone.
+    version: Option<ClusterVersion>,
 }
 
 pub(super) fn nodes(ids: &[u32]) -> NodeSet {
@@ -102,11 +108,30 @@ impl Script {
             drops: |_| None,
             outcome: None,
             nonce: 0,
+            version: None,
         };
         for id in 0..NODES {
             script.start(id);
         }
         script
+    }
+
+    /// Like [`Self::new`], at the latest cluster version.
+    pub(super) fn latest(replicas: &[u32], mutant: Option<Mutant>) -> Self {
+        let mut script = Self { version: Some(ClusterVersion::LATEST), ..Self::new(replicas, mutant) };
+        for id in 0..NODES {
+            script.give(id, Input::Version(ClusterVersion::LATEST));
+        }
+        script
+    }
+
+    /// Changes the schema of all nodes, and returns its version.
+    pub(super) fn alter(&mut self, text: &str) -> u64 {
+        self.setup.alter(text);
+        for id in 0..NODES {
+            self.give(id, Input::Schema(Arc::clone(&self.setup.schema)));
+        }
+        self.setup.schema.version
     }
 
     pub(super) fn node(&self, id: u32) -> &Node {
@@ -136,6 +161,10 @@ impl Script {
         self.adopt(id);
         self.give(id, Input::Schema(Arc::clone(&self.setup.schema)));
         self.give(id, Input::SchemaConfirmed);
+        if let Some(version) = self.version {
+            self.give(id, Input::Version(version));
+            self.give(id, Input::ReplayBatchLog);
+        }
         self.announce_links();
     }
 
@@ -177,6 +206,8 @@ impl Script {
             if let Some(node) = &mut host.node {
                 node.step(Now { wall, ..now }, input, &mut effects);
             }
+            let machine = host.node.as_ref().filter(|_| self.version.is_some());
+            let horizon = |table| machine.map_or(wall, |machine| Micros(machine.horizon(table, wall).0));
             for effect in effects {
                 let mut done = |ticket, done| inputs.push_back((id, Input::Done(ticket, done)));
                 match effect {
@@ -185,9 +216,14 @@ impl Script {
                         host.store.write(&key, &entries);
                         done(ticket, Done::Stored);
                     }
-                    Effect::Read(ticket, key, query) => done(ticket, Done::Read(host.store.read(&key, &query, wall))),
+                    Effect::Read(ticket, key, query) => {
+                        done(ticket, Done::Read(host.store.read(&key, &query, horizon(key.table))))
+                    }
                     Effect::Scan(ticket, table, fetch) => {
-                        done(ticket, Done::Scanned(host.store.scan(table, &fetch, 2, wall)))
+                        done(ticket, Done::Scanned(host.store.scan(table, &fetch, 2, horizon(table))))
+                    }
+                    Effect::Transact(ticket, ..) => {
+                        done(ticket, if host.reaches_accord { Done::Stored } else { Done::Refused })
                     }
                     Effect::Audit(ticket, audit) => done(ticket, Done::Audited(audit.run())),
                     Effect::Send(to, message) => {
@@ -243,6 +279,26 @@ impl Script {
             self.time = self.time + Micros::from_millis(100);
             for id in (0..NODES).filter(|id| !paused.contains(id)) {
                 self.give(id, Input::Tick);
+            }
+        }
+    }
+
+    /// Lets days pass, in which the running nodes tick every hour and then for ten seconds. Then they purge their stores.
+    pub(super) fn pass_days(&mut self, days: u64) {
+        self.pass_days_without(days, &[]);
+    }
+
+    /// Like [`Self::pass_days`], but the nodes in `paused` get no tick.
+    pub(super) fn pass_days_without(&mut self, days: u64, paused: &[u32]) {
+        for _ in 0..24 * days {
+            self.time = self.time + Micros::from_secs(3600);
+            self.pass_tenths(1, paused);
+        }
+        self.wait_without(paused);
+        let wall = self.now().wall;
+        for host in &mut self.hosts {
+            if let Some(node) = &host.node {
+                host.store.purge(wall.min(Micros(node.purge_limit().0)));
             }
         }
     }
@@ -345,6 +401,30 @@ impl Script {
         self.submit(coordinator, Submission::Write(self.key(partition), change().into_entries(), level))
     }
 
+    /// Whether a deletion of the row is acknowledged at once. Its tombstone has the table's `gc_grace_seconds`.
+    pub(super) fn delete(&mut self, coordinator: u32, partition: u8, level: Consistency) -> bool {
+        let wall = self.now().wall.0;
+        let grace = Grace { now: wall / 1_000_000, seconds: self.setup.schema.table("q", "t").unwrap().gc_grace() };
+        let mut change = PartitionChange { grace, ..PartitionChange::default() };
+        change.rows.entry(Bytes::copy_of(ROW)).or_default().deleted = Some(wall.cast_signed());
+        let deletion = Submission::Write(self.key(partition), change.into_entries(), level);
+        self.submit(coordinator, deletion) == Some(Outcome::Written)
+    }
+
+    /// Whether a node's store has a value of the row, and not only a tombstone.
+    pub(super) fn stores_value(&self, id: u32, partition: u8) -> bool {
+        let end_of_time = Micros(u64::MAX);
+        let read = |store: &Store| store.read(&self.key(partition), &Query::of_name(ROW).encode(), end_of_time);
+        read(&self.hosts[id as usize].store) != read(&Store::default())
+    }
+
+    /// Starts a repair of all tables, as an operator does.
+    pub(super) fn repair(&mut self, id: u32) {
+        let mut request = Vec::new();
+        quorum::encode(&quorum::message::Request::Repair(Vec::new()), &mut request);
+        self.submit(id, Submission::Relay { request, is_operator: true, connection: 0 });
+    }
+
     pub(super) fn write_value(&mut self, coordinator: u32, partition: u8, value: Vec<u8>) -> Option<Outcome> {
         let mut change = change();
         change.rows.get_mut(ROW).unwrap().cells[0].value = Some(value.into());
@@ -352,9 +432,15 @@ impl Script {
     }
 
     pub(super) fn try_batch(&mut self, coordinator: u32, partition: u8) -> Option<Outcome> {
+        self.try_batch_on(coordinator, &["t"], partition)
+    }
+
+    /// Submits a logged batch that writes one partition of each of these tables.
+    pub(super) fn try_batch_on(&mut self, coordinator: u32, tables: &[&str], partition: u8) -> Option<Outcome> {
         let at = protocol::TxnId::NONE.as_timestamp();
         let origin = WriteOrigin { plan: protocol::Blob::default(), at, timestamp: 0, has_own_timestamps: true };
-        let writes = vec![(self.key(partition), change().into_entries())];
+        let key = |name| Key::new(GROUP, self.setup.schema.table("q", name).unwrap().id, &[partition]);
+        let writes = tables.iter().map(|name| (key(name), change().into_entries())).collect();
         self.submit(coordinator, Submission::Batch(writes, Consistency::ONE, origin))
     }
 
