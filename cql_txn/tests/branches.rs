@@ -44,7 +44,7 @@ fn conditions_combine_and_compare_references() {
         ("a.tags CONTAINS 'x' AND a.m CONTAINS KEY 1 AND NOT a.m CONTAINS 1", true),
         ("none.v = b.big", false),
         ("none.v != b.big", false),
-        ("none.v != a.v", true),
+        ("none.v != a.v", false),
         ("none.v + 1 IS NULL", true),
         ("NOT none.v > 0", true),
         ("b.v = 3 OR 1 / (b.v - 3) = 0", true),

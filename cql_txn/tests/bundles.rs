@@ -75,7 +75,8 @@ proptest! {
         let mut worlds = [world(), world()];
         for world in &mut worlds {
             for text in &before {
-                world.ok(text);
+                // An increment of a null is rejected.
+                world.run(text, &[]).unwrap();
             }
         }
         let [bundled, serial] = &mut worlds;
@@ -174,7 +175,8 @@ fn a_member_sees_the_expiry_and_the_times_of_an_earlier_write() {
             together.wait(NOW);
             alone.wait(NOW);
             alone.ok(write);
-            assert_eq!(run_together(&mut together, [write, reader]), alone.ok(reader), "{write}; {reader}");
+            let expected = alone.run(reader, &[]).unwrap();
+            assert_eq!(run_together(&mut together, [write, reader]), expected, "{write}; {reader}");
             let all = "SELECT c, v, w, ttl(v) FROM t WHERE p = 0";
             assert_eq!(together.rows_of(all), alone.rows_of(all), "{write}; {reader}");
         }

@@ -39,12 +39,12 @@ fn comparison_with_null_is_refused() {
 }
 
 #[test]
-fn a_null_column_satisfies_only_not_equal_and_is_null() {
+fn a_null_column_satisfies_only_is_null() {
     let mut world = grid();
     world.ok("INSERT INTO grid (p, q, z) VALUES (1, 1, 0)");
     for (condition, holds) in [
         ("r.w = 1", false),
-        ("r.w != 1", true),
+        ("r.w != 1", false),
         ("r.w < 1", false),
         ("r.w >= 1", false),
         ("r.w IS NULL", true),
@@ -131,8 +131,9 @@ fn reads_see_the_state_before_so_values_swap() {
 }
 
 #[test]
-fn every_form_of_arithmetic_works_and_wraps() {
+fn every_form_of_arithmetic_works_and_wraps_unless_the_table_is_strict() {
     let mut world = grid();
+    world.ok("ALTER TABLE grid WITH strict = false");
     world.ok("INSERT INTO grid (p, q, w, z) VALUES (1, 1, 10, 2147483647)");
     world.ok("INSERT INTO notes (id, body, n) VALUES (1, 'ab', 1)");
     for (set, expected) in

@@ -45,6 +45,7 @@ fn a_static_column_is_changed_once_for_all_rows_of_a_statement() {
     let shown = world.rows_of("SELECT q, s, l FROM carts WHERE p = 1");
     let row = |q: &str, l: &[i32]| [q.to_owned(), list(&[1, 2]), list(l)];
     assert_eq!(shown, [row("1", &[1, 2, 3, 4]), row("2", &[4]), row("3", &[4])]);
+    world.ok("ALTER TABLE carts WITH strict = false");
     let told = world.ok("BEGIN TRANSACTION UPDATE carts SET n += 1 WHERE p = 1 AND q IN (1, 2); COMMIT TRANSACTION");
     assert_eq!(told.warnings.len(), 1, "{told:?}");
 }

@@ -126,10 +126,12 @@ fn a_named_marker_gives_its_name_to_the_variable() {
     assert_eq!(names, ["payer", "payee"]);
 }
 
-/// An increment of a missing value writes nothing and warns. The rest of the transaction still applies.
+/// With `strict = false`, an increment of a missing value writes nothing and warns. The rest of the transaction still applies.
 #[test]
 fn arithmetic_on_a_missing_row_or_null_writes_nothing_and_warns() {
     let mut world = bank();
+    assert!(world.error(&payment_text(["1", "9"])).message.contains("no row or no value"));
+    world.ok("ALTER TABLE accounts WITH strict = false");
     let result = world.ok(&in_transaction("UPDATE accounts SET balance += 5 WHERE id=9 AND kind='CHECKING';"));
     assert_eq!(result.outcome, Outcome::Void);
     assert!(matches!(&result.warnings[..], [warning] if warning.contains("bank.accounts.balance")));

@@ -451,7 +451,7 @@ fn a_stored_constraint_or_view_with_such_a_number_goes_on_working() {
     for start in starts {
         stored[start + 3] = b'9';
     }
-    world.rows.get_mut(&cql_txn::schema_key(3)).unwrap().0.insert(protocol::SOLE_ENTRY.into(), stored.into());
+    world.rows.get_mut(&cql_txn::schema_key(3)).unwrap().0.insert(protocol::SOLE_ENTRY.to_vec().into(), stored.into());
     world.ok("INSERT INTO f (p, f) VALUES (1, 1e35)");
     assert_eq!(world.rows_of("SELECT p FROM w WHERE f = 1e35"), [["1"]]);
 }

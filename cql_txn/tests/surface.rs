@@ -76,6 +76,7 @@ fn one_static_cell_is_assigned_by_one_statement() {
     let both = "UPDATE club SET rev = 1 WHERE org = 'x' AND member = 'a'; UPDATE club SET rev = 2 WHERE org = 'x';";
     assert_eq!(world.error(&txn(both)).class, Class::Invalid);
     world.ok(&txn("UPDATE club SET rev = 1, level = 1 WHERE org = 'x' AND member IN ('a', 'b');"));
+    world.ok("UPDATE club SET rev = 0 WHERE org = 'y'");
     world.ok(&txn("UPDATE club SET rev += 1 WHERE org IN ('x', 'y');"));
     assert_eq!(world.rows_of("SELECT member, rev FROM club WHERE org = 'x'"), [["a", "2"], ["b", "2"]]);
 }

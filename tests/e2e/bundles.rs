@@ -116,7 +116,8 @@ async fn blocked_keys_fail_no_other_member_of_their_bundles() {
     for text in [
         "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
         "CREATE KEYSPACE s WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
-        "CREATE TABLE k.t (p int PRIMARY KEY, v int)",
+        // An increment may come before the first write of its row.
+        "CREATE TABLE k.t (p int PRIMARY KEY, v int) WITH strict = false",
         "CREATE TABLE s.t (p int PRIMARY KEY, v int)",
     ] {
         run(&connections[2], text).await.expect(text);

@@ -99,7 +99,7 @@ impl Cluster {
         processes.start_all().await;
         let mut statements = Vec::from(create_keyspace(VAULT, NODES));
         statements.push(Companion::Hardened.definition());
-        for shape in shapes.iter().filter(|shape| !shape.has_counters && !shape.is_strict) {
+        for shape in shapes.iter().filter(|shape| !shape.has_counters) {
             for table in [Table::Hardened, Table::Serial] {
                 statements.extend(table.definition(&table.name(VAULT, shape), shape));
             }

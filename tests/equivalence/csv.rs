@@ -13,7 +13,11 @@ const OPTIONS: [&str; 3] =
 /// Describes each table whose copy differs.
 pub(super) async fn round_trip(cluster: &Cluster, shapes: &[Shape]) -> Vec<String> {
     let kind = |shape: &Shape| {
-        if shape.number % 4 == 1 && !shape.has_counters && !shape.is_strict { Table::Quorum } else { Table::Forgetful }
+        if shape.number % 4 == 1 && !shape.has_counters && !shape.tests_arithmetic {
+            Table::Quorum
+        } else {
+            Table::Forgetful
+        }
     };
     let names = |shape: &Shape| [Table::Baseline, kind(shape)].map(|table| table.name(BASELINE_KEYSPACE, shape));
     let tables = shapes.iter().flat_map(|shape| [(Table::Baseline, shape), (kind(shape), shape)]);

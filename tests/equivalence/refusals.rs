@@ -100,7 +100,7 @@ pub(super) fn refusals(path: &Path, shape: &Shape, statement: &Statement, start:
     all
 }
 
-/// Asserts the refusals because of which a path takes no counters or no strict table, or sends a write outside its batch or transaction.
+/// Asserts the refusals because of which a path takes no counters, or sends a write outside its batch or transaction.
 pub(super) async fn check_unsent(cluster: &Cluster) {
     let counts = format!("{KEYSPACE}.counts");
     cluster.run_all(&[format!("CREATE TABLE {counts} (id int, c int, n counter, PRIMARY KEY (id, c))")]).await;
@@ -115,7 +115,6 @@ pub(super) async fn check_unsent(cluster: &Cluster) {
         (format!("BEGIN COUNTER BATCH {count}; {beside} WHERE id = 0; APPLY BATCH"), "only to tables with counters"),
         (format!("CREATE MATERIALIZED VIEW {counts}_by_c AS {view}"), "it has counters"),
         (format!("CREATE UNIQUE INDEX ON {counts} (c)"), "it has counters"),
-        (format!("ALTER TABLE {} WITH strict = true", Companion::Quorum.table()), "cannot be strict"),
         (format!("{count} IF n = 0"), "cannot have an IF"),
         (format!("BEGIN BATCH {conditional}; {delete} WHERE id = 1; APPLY BATCH"), "within one partition"),
         (format!("BEGIN BATCH {conditional}; {delete} WHERE id IN (0, 1); APPLY BATCH"), "a batch with IF"),

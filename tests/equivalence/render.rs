@@ -140,7 +140,7 @@ impl Place<'_> {
     fn aggregates(&self) -> String {
         let shape = self.case.shape;
         let columns = self.case.columns.iter().map(|column| &shape.columns[*column]);
-        let sums = columns.filter(|column| shape.is_strict && column.is_number());
+        let sums = columns.filter(|column| shape.tests_arithmetic && column.is_number());
         sums.fold("count(*)".to_owned(), |text, column| format!("{text}, sum({0}), avg({0})", column.name))
     }
 

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 /// The most findings of a round that are shrunk for one path, without and with an event.
 const SHRUNK_MAX: [usize; 2] = [8, 2];
 
-/// A round adds one case on a strict table for so many others. Every path with a transactional table takes it.
+/// A round adds one case about arithmetic for so many others. Every path takes it.
 const CASES_PER_STRICT_CASE: usize = 10;
 
 #[derive(Default)]
@@ -119,7 +119,7 @@ fn assign<'a>(cases: &'a [Case<'a>], paths: &[&'static Path], coverage: &mut Cov
                 coverage.value_types.insert(&domain.name);
             }
         }
-        for &path in paths.iter().filter(|path| shape.is_strict || path.takes(case.number)) {
+        for &path in paths.iter().filter(|path| shape.tests_arithmetic || path.takes(case.number)) {
             let Some(rule) = rules::excludes_shape(path, shape) else {
                 jobs.push(Job { case, path });
                 continue;

@@ -18,7 +18,7 @@ listed! {
         SerialTimestamps, SerialPartitions, SerialArithmetic,
         MixedBatchWithViews,
         // See `excludes_shape`.
-        Counters, Strict,
+        Counters,
         // The write is sent alone, because `Wrap::holds` fails.
         BatchContents,
         // The error of a batch that runs in two parts counts as that of the part which has failed.
@@ -33,10 +33,7 @@ listed! {
 /// Why the path cannot have a table of this shape, if it cannot.
 pub(super) fn excludes_shape(path: &Path, shape: &Shape) -> Option<Rule> {
     let writes_quorum_table = path.wraps.iter().any(|wrap| wrap.companion() == Some(Companion::Quorum));
-    if shape.has_counters && (!path.table.is_transactional() || writes_quorum_table) {
-        return Some(Rule::Counters);
-    }
-    (shape.is_strict && !path.table.is_transactional()).then_some(Rule::Strict)
+    (shape.has_counters && (!path.table.is_transactional() || writes_quorum_table)).then_some(Rule::Counters)
 }
 
 /// Whether it assigns an empty value to a column that is in the key of a view.

@@ -59,8 +59,12 @@ pub(super) struct Shape {
     pub(super) indexes: Vec<Subject>,
     pub(super) has_default_ttl: bool,
     pub(super) has_counters: bool,
-    pub(super) is_strict: bool,
+    /// Whether its cases mostly compute with numbers at the ends of their types.
+    pub(super) tests_arithmetic: bool,
 }
+
+/// The shapes with `strict = false`: one with values, and one of the two with counters.
+const LENIENT_SHAPES: [usize; 2] = [1, SHAPES - 1];
 
 /// Deals each type once before it repeats one.
 struct Deck {
@@ -118,7 +122,7 @@ pub(super) fn draw_shapes(rng: &mut Rng) -> Vec<Shape> {
             indexes: Vec::new(),
             has_default_ttl,
             has_counters,
-            is_strict: false,
+            tests_arithmetic: false,
         };
         let mut subjects = shape.subjects();
         subjects.retain(|subject| shape.index_target(*subject).is_some());
@@ -127,12 +131,12 @@ pub(super) fn draw_shapes(rng: &mut Rng) -> Vec<Shape> {
         }
         shapes.push(shape);
     }
-    shapes.extend(strict_shapes());
+    shapes.extend(arithmetic_shapes());
     shapes
 }
 
 /// The shapes after the first [`SHAPES`]: one with each type of integer, and one with counters.
-fn strict_shapes() -> [Shape; 2] {
+fn arithmetic_shapes() -> [Shape; 2] {
     let whole = |ty: Type| Holds::Whole(DOMAINS.iter().find(|domain| domain.ty == ty).expect("it is a type"));
     let mut values = Vec::from([Type::Int, Type::BigInt, Type::SmallInt, Type::TinyInt, Type::Text].map(whole));
     values.extend([Holds::List(Domain::int()), Holds::Fields, Holds::Set(Domain::int())]);
@@ -147,7 +151,7 @@ fn strict_shapes() -> [Shape; 2] {
             indexes: if has_counters { Vec::new() } else { vec![Subject::Values(0)] },
             has_default_ttl: false,
             has_counters,
-            is_strict: true,
+            tests_arithmetic: true,
         }
     })
 }
@@ -246,8 +250,8 @@ impl Shape {
         if self.has_default_ttl {
             options += &format!(" AND default_time_to_live = {DEFAULT_TTL}");
         }
-        if self.is_strict {
-            options += " AND strict = true";
+        if LENIENT_SHAPES.contains(&self.number) {
+            options += " AND strict = false";
         }
         if !order.is_empty() {
             options += &format!(" AND CLUSTERING ORDER BY ({})", order.join(", "));

@@ -112,7 +112,7 @@ pub(super) struct Select {
     pub(super) filter: Option<String>,
     pub(super) is_reversed: bool,
     pub(super) limit: Option<usize>,
-    /// With a strict shape, it also sums the numbers of its case.
+    /// With a shape for arithmetic, it also sums the numbers of its case.
     pub(super) is_count: bool,
     /// Whether it has GROUP BY on the partition key.
     pub(super) is_grouped: bool,

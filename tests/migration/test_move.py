@@ -35,7 +35,7 @@ class MoveTest(MigrationTest):
 
         # Steps 1 and 2: the report, and the schema with the roles.
         await work(2000)
-        self.assertIn("null_inequality", await self.command(0, "--only=shop", "--no-roles", "--dry-run"))
+        await self.command(0, "--only=shop", "--no-roles", "--dry-run")
         await self.target.run(f"CREATE KEYSPACE shop {ONE_COPY.replace(': 1', ': 3')}")
         await self.command(0, *SHOP, "--schema-only")
 

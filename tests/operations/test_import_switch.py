@@ -19,9 +19,9 @@ def rows(first: int, count: int) -> str:
 
 
 class SwitchTest(OperationsTest):
-    def start(self, script: str, target_keys: str = "") -> None:
+    def start(self, script: str) -> None:
         self.source = Nodes(self.box, "source", 1).start()
-        self.target = Nodes(self.box, "target", 1, cluster_keys=target_keys).start()
+        self.target = Nodes(self.box, "target", 1).start()
         self.source.cql(f"CREATE KEYSPACE k {replication(1)}; {script}")
         self.without_source = ("import", *self.target.contacts())
         self.copy = (*self.without_source, f"--from={self.source.contact(1)}", "--splits=4")
@@ -56,9 +56,9 @@ class SwitchTest(OperationsTest):
         return process.wait(TIMEOUT_S), shown.decode()
 
     def test_a_finished_import_writes_nothing_even_if_it_is_running(self) -> None:
-        self.start(f"{TABLE} CREATE TABLE k.u (p int PRIMARY KEY); {rows(0, 200)}", 'null_inequality = "cassandra"')
+        self.start(f"{TABLE} CREATE TABLE k.u (p int PRIMARY KEY); {rows(0, 200)}")
         self.assert_fails(2, "none of the tables", *self.copy, "--finish")
-        self.assertNotIn("null_inequality", self.box.run(*self.copy, "--schema-only"))
+        self.box.run(*self.copy, "--schema-only")
         copying = self.box.spawn("import.log", *self.copy, "--rate=2", "--parallel=1")
         wait_until("rows are saved", lambda: saved_rows(self.box))
         self.expect(0, r"finished k.t\nTables finished: 1.*\n.*has not ended", *self.copy, "--finish", "--only=k.t")
@@ -84,7 +84,7 @@ class SwitchTest(OperationsTest):
 
     def test_a_repair_after_the_switch_counts_its_deletions_and_they_can_be_undone(self) -> None:
         self.start(TABLE)
-        self.assertIn("null_inequality", self.box.run(*self.copy))
+        self.box.run(*self.copy)
         self.target.cql(rows(0, 500))
         expected = self.target.cql(DUMP)
         self.source.cql(rows(500, 1))

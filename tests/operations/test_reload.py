@@ -81,14 +81,14 @@ class ReloadTest(OperationsTest):
             self.box.run(*shell, f"ALTER TABLE k.t ADD {level} int; {TWO_KEYS}")
             self.assertEqual("new schema" in nodes.log(1)[start:], is_logged)
 
-        write('[check]\nperiod = "1s"', cluster_keys='null_inequality = "cassandra"\nhold_version = 4')
-        self.assertIn("needs a restart: [cluster] null_inequality", nodes.reload(1))
+        write('[check]\nperiod = "1s"', cluster_keys='default_transactional_mode = "off"\nhold_version = 4')
+        self.assertIn("needs a restart: [cluster] default_transactional_mode", nodes.reload(1))
         wait_until("a check has run", lambda: "the scheduled check has" in nodes.log(1))
         nodes.shut_down(1)
         nodes.start()
         expected = [
             "[cluster] hold_version = 4 came too late: nodes 1, 2 cannot be rolled back; remove the key",
-            "[cluster] null_inequality must be the same on all nodes, but is accordd on node 2; cassandra on node 1",
+            "[cluster] default_transactional_mode must be the same on all nodes, but is full on node 2; off on node 1",
             "[cluster] hold_version must be the same on all nodes, but is 4 on node 1; unset on node 2",
         ]
         self.assertEqual(warnings(), expected)

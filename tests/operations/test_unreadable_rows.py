@@ -17,13 +17,13 @@ from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication
 LOGIN = "WITH LOGIN = true AND PASSWORD = 'secret'"
 TABLES = f"""CREATE KEYSPACE k {replication(1)}; USE k;
     CREATE TABLE own (p int PRIMARY KEY, v int CHECK v >= 0); INSERT INTO own (p, v) VALUES (1, 0);
-    CREATE TABLE t (p int PRIMARY KEY, balance int CHECK balance >= 0, l list<int>);
+    CREATE TABLE t (p int PRIMARY KEY, balance int CHECK balance >= 0, l list<int>) WITH strict = false;
     INSERT INTO t (p, balance, l) VALUES (1, 50, [1]); INSERT INTO t (p, l) VALUES (2, [1]);
     CREATE TABLE q (p int PRIMARY KEY, l list<int>, m list<int>) WITH transactional_mode = 'off';
     INSERT INTO q (p, l) VALUES (1, [1]);
     CREATE TABLE names (p int PRIMARY KEY, name text); CREATE UNIQUE INDEX ON names (name);
     INSERT INTO names (p, name) VALUES (1, 'taken'); INSERT INTO names (p, name) VALUES (2, 'also');
-    CREATE TABLE exact (p int PRIMARY KEY, n tinyint) WITH strict = true; INSERT INTO exact (p, n) VALUES (1, 100);
+    CREATE TABLE exact (p int PRIMARY KEY, n tinyint); INSERT INTO exact (p, n) VALUES (1, 100);
     CREATE ROLE app {LOGIN}; GRANT MODIFY ON KEYSPACE k TO app; GRANT SELECT ON own TO app;
     GRANT SELECT ON accord.outcomes TO app"""
 ALWAYS_FAILS = "UPDATE t SET l[9] = 1 WHERE p = 2"

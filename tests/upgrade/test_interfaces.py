@@ -31,7 +31,9 @@ class Interfaces(unittest.TestCase):
         self.assertIn("journal.segment_size", released)
         if RELEASED_VERSION >= 2:
             self.assertLessEqual({"quorum.hint_window", "tls.client_ca_file"}, released)
-        self.assertEqual(released - configuration_keys(NEW), set())
+        # These have no effect any more. The released reference files have them, and must still be accepted.
+        retired = {"cluster.default_strict", "cluster.null_inequality"}
+        self.assertEqual(released - configuration_keys(NEW) - retired, set())
 
     def test_released_commands_and_flags_exist(self):
         released = self.released("commands")

@@ -38,6 +38,18 @@ fn misspelt_key_is_reported_with_line_and_suggestion() {
 }
 
 #[test]
+fn the_retired_keys_change_nothing() {
+    let plain = Config::from_text("a", THREE).expect("valid");
+    for keys in
+        ["default_strict = false\nnull_inequality = 'accordd'", "default_strict = true\nnull_inequality = 'cassandra'"]
+    {
+        let text = THREE.replace("\n[cluster]\n", &format!("\n[cluster]\n{keys}\n"));
+        assert_ne!(text, THREE);
+        assert_eq!(Config::from_text("a", &text).expect("valid").cluster, plain.cluster);
+    }
+}
+
+#[test]
 fn misplaced_key_is_reported_with_its_section() {
     assert!(
         with("[rows]\nsegment_size = \"1MiB\"")

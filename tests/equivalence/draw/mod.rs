@@ -107,8 +107,8 @@ impl Features {
         }
     }
 
-    /// Most writes to a strict table compute a number, and many can share a bundle.
-    fn of_strict(shape: &Shape) -> Self {
+    /// Most writes of such a case compute a number, and many can share a bundle.
+    fn of_arithmetic(shape: &Shape) -> Self {
         Self {
             style: if shape.has_counters { Style::Any } else { Style::Plain },
             conditions: if shape.has_counters { 0 } else { 45 },
@@ -126,8 +126,8 @@ impl Features {
 
 pub(super) fn draw_case<'s>(rng: &mut Rng, shape: &'s Shape, number: usize, start: Start) -> Case<'s> {
     // The cases of a shape take turns with its columns, so that a short run writes them all.
-    let (first_column, features) = if shape.is_strict {
-        (number % shape.columns.iter().filter(|column| column.is_number()).count(), Features::of_strict(shape))
+    let (first_column, features) = if shape.tests_arithmetic {
+        (number % shape.columns.iter().filter(|column| column.is_number()).count(), Features::of_arithmetic(shape))
     } else {
         let first_column = number / SHAPES % shape.columns.len();
         (first_column, Features::draw(rng, shape, &shape.columns[first_column]))
@@ -149,7 +149,7 @@ pub(super) fn draw_case<'s>(rng: &mut Rng, shape: &'s Shape, number: usize, star
     let key = shape.key.map(|domain| draw.value(domain));
     let count = STATEMENTS_MIN + draw.rng.index(STATEMENTS_MAX - STATEMENTS_MIN + 1);
     let mut statements = Vec::new();
-    if shape.is_strict && !shape.has_counters {
+    if shape.tests_arithmetic && !shape.has_counters {
         let body = draw.credit_to_missing_row(first_column);
         statements.push(Statement { body, phase: Phase::Before, choice: draw.rng.index(60) });
     }
@@ -167,7 +167,7 @@ pub(super) fn draw_case<'s>(rng: &mut Rng, shape: &'s Shape, number: usize, star
             });
         }
     }
-    if shape.is_strict {
+    if shape.tests_arithmetic {
         statements.push(Statement { body: Body::Read(draw.final_sum()), phase: Phase::Final, choice: 0 });
     }
     if let Some(select) = draw.index_read() {
@@ -212,7 +212,7 @@ impl Draw<'_> {
     fn value(&mut self, domain: &'static Domain) -> &'static str {
         let count = domain.literals.len();
         // The last number is the greatest, and its next neighbours are the least and -1.
-        let first = || if self.shape.is_strict { count - 1 } else { self.rng.index(count) };
+        let first = || if self.shape.tests_arithmetic { count - 1 } else { self.rng.index(count) };
         let offset = *self.offsets.entry(&domain.name).or_insert_with(first);
         &domain.literals[(offset + self.rng.index(3)) % count]
     }

@@ -33,7 +33,7 @@ impl Draw<'_> {
         Body::Write(mutations)
     }
 
-    /// Opens a case on a strict table, because few drawn conditions hold for a null.
+    /// Opens a case about arithmetic, because few drawn conditions hold for a null.
     pub(super) fn credit_to_missing_row(&mut self, column: usize) -> Body {
         let rows = self.equal(&self.rows[0]);
         let guard = Guard { row: rows.clone(), column, test: "IS NULL".to_owned() };
@@ -223,7 +223,7 @@ impl Draw<'_> {
 
     fn computes_from_guard(&mut self, column: usize) -> bool {
         let is_possible = self.guarded == Some(column) && self.shape.columns[column].is_number();
-        self.shape.is_strict && !self.shape.has_counters && is_possible && self.rng.percent(40)
+        self.shape.tests_arithmetic && !self.shape.has_counters && is_possible && self.rng.percent(40)
     }
 
     /// An assignment of an expression on the reference `a`.
@@ -241,7 +241,7 @@ impl Draw<'_> {
         let holds = self.shape.columns[column].holds;
         let count = self.pick(&[0, 1, 1, 1, 1, 2, 2, 2]);
         let roll = self.rng.index(if self.features.style == Style::Edits { 8 } else { 10 });
-        let computes = roll < if self.shape.is_strict { 9 } else { 4 };
+        let computes = roll < if self.shape.tests_arithmetic { 9 } else { 4 };
         match (holds, roll) {
             (Holds::Counter, _) => {
                 let step = self.pick(&["+ 1", "- 1", "+ 0", "+ 9223372036854775807"]);

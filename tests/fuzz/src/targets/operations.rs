@@ -65,6 +65,16 @@ impl Model {
         self.0.get(&row).copied().filter(|state| state.is_inserted || state.balance.is_some())
     }
 
+    /// Whether the statement fails, because it would add to a balance that does not exist.
+    fn adds_to_null(&self, text: &str, from: Row, to: Row, amount: i64) -> bool {
+        let balance = self.get(from).and_then(|state| state.balance);
+        match text {
+            ADD => balance.is_none(),
+            TRANSFER => balance >= Some(amount) && self.get(to).is_some_and(|state| state.balance.is_none()),
+            _ => false,
+        }
+    }
+
     fn add(&mut self, row: Row, amount: i64) {
         if let Some(balance) = self.0.get_mut(&row).and_then(|state| state.balance.as_mut()) {
             *balance += amount;
@@ -119,6 +129,10 @@ impl Harness {
             return;
         }
         let answer = result.unwrap_or_else(|error| panic!("{}: {error}", TEXTS[which])).outcome;
+        if self.model.adds_to_null(TEXTS[which], from, to, amount) {
+            assert!(matches!(answer, Answer::Rejected(_)), "{} on a null gave {answer:?}", TEXTS[which]);
+            return;
+        }
         let expected = self.expect(which, from, to, amount);
         match (&answer, &expected) {
             (Answer::Void, None) => {}
