@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, Request, UNBUNDLED_NODE};
 use super::outcome::Outcome;
-use super::path::{Companion, KEYSPACE, Path, Table};
+use super::path::{Companion, KEYSPACE, Path, Table, Wrap};
 use super::rules::{Rule, empties_view_key};
 use super::shape::Shape;
 use super::statement::{Body, Kind, Mutation, Partitions, Phase, Statement};
@@ -79,6 +79,12 @@ pub(super) fn refusals(path: &Path, shape: &Shape, statement: &Statement, start:
         let due = Due::IfApplied.only_if(is_stored);
         add(empties_view_key(shape, statement), Rule::EmptyViewKey, UNFIT_KEY, due);
     }
+    let edits = [Kind::PutByIndex, Kind::RemoveElements, Kind::DeletePart];
+    let reads_first = edits.into_iter().any(|kind| statement.has(kind))
+        || shape.clustering.iter().any(|column| column.domain.name.contains("decimal"));
+    let is_beside_quorum = table.is_transactional() && path.wrap_of(statement) == Wrap::Logged(Companion::Quorum);
+    // The edits include those of sets and maps, which read nothing.
+    add(reads_first && (is_changing || is_beside_quorum), Rule::BatchInParts, "use BEGIN UNLOGGED BATCH", Due::Perhaps);
     for words in ["bytes, got 0", "malformed value of type"] {
         add(table.is_hardened() && statement.has(Kind::AssignEmpty), Rule::HardenedEmptyValues, words, Due::Always);
     }

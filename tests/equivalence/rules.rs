@@ -21,7 +21,8 @@ listed! {
         Counters,
         // The write is sent alone, because `Wrap::holds` fails.
         BatchContents,
-        // The error of a batch that runs in two parts counts as that of the part which has failed.
+        // A logged batch that would run in two parts is refused. The error of an unlogged one counts as that of the part
+        // which has failed.
         BatchInParts,
         // The order of the write times in a row is not compared.
         BundleWriteTime,

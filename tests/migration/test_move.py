@@ -60,13 +60,13 @@ class MoveTest(MigrationTest):
         # Step 5: under load, only lists and counters may need a repair.
         await work(300)
         await self.command(0, *VERIFY, "--exclude=shop.trails,shop.visits")
-        await self.finish(self.begin(*VERIFY, "--exclude=shop.orders", "--repair"), 0, 3)
+        await self.finish(self.begin(*VERIFY, "--exclude=shop.orders", "--repair", "--yes"), 0, 3)
         self.assertEqual(set(application.done), {"write", "edit", "applied", "not applied"})
 
         # Step 6: the last repair, of the counters and lists, runs while nothing changes them.
         application.is_stopping = True
         await running
-        await self.command(0, "--only=shop.trails,shop.visits", "--no-roles", "--verify", "--repair")
+        await self.command(0, "--only=shop.trails,shop.visits", "--no-roles", "--verify", "--repair", "--yes")
         self.assertIn("Rows that differ: 0.", await self.command(0, *VERIFY))
         for link in (self.source, self.target):
             while any(

@@ -88,7 +88,7 @@ class SwitchTest(OperationsTest):
         self.target.cql(rows(0, 500))
         expected = self.target.cql(DUMP)
         self.source.cql(rows(500, 1))
-        output = self.expect(0, r"Rows deleted: 500. Rows saved: 500.*\n.* Repaired: 1. ", *self.copy, *REPAIR)
+        output = self.expect(0, r"Rows deleted: 500. Rows saved: 500.*\n.* Repaired: 1. ", *self.copy, *REPAIR, "--yes")
         self.assertRegex(output, "deleted: .*only the target")
         self.assertNotRegex(output, "repaired: .*only the target")
         self.assertEqual(self.target.cql(DUMP), ["500,1"])
@@ -123,7 +123,7 @@ class SwitchTest(OperationsTest):
         code, shown = self.repair_on_terminal(b"n\n")
         self.assertEqual(code, 1, shown)
         self.assertRegex(shown, "DELETE 10 rows .* in 2 others")
-        self.assert_fails(1, "cannot save.*--undo-dir", *self.copy, *REPAIR, "--undo-dir=missing")
+        self.assert_fails(1, "cannot save.*--undo-dir", *self.copy, *REPAIR, "--yes", "--undo-dir=missing")
         self.assertFalse(list(self.box.dir.glob("*.undo")))
         code, shown = self.repair_on_terminal(b"y\n", meanwhile=lambda: self.box.run(*self.copy, "--finish"))
         self.assertEqual(code, 3, shown)
@@ -167,7 +167,7 @@ class SwitchTest(OperationsTest):
             "SELECT p, c, s, v, l, m[1], m[2], u, own FROM k.t_MODE WHERE p IN (1, 2);"
         )
         expected = self.target.cql(dump)
-        self.expect(0, "Rows deleted: 10. Rows saved: 19", *self.copy, *REPAIR, "--overwrite-newer")
+        self.expect(0, "Rows deleted: 10. Rows saved: 19", *self.copy, *REPAIR, "--yes", "--overwrite-newer")
         self.target.cql(
             "UPDATE k.n SET n = n + 1 WHERE p = 3;"
             + in_both("UPDATE k.t_MODE SET v = 8 WHERE p = 3 AND c = 0; DELETE FROM k.t_MODE WHERE p = 3 AND c = 1;")
@@ -207,7 +207,7 @@ class SwitchTest(OperationsTest):
 
         self.target.cql(rows(100, 30))
         expected = self.target.cql(DUMP)
-        repair = (*self.copy, *REPAIR, "--overwrite-newer")
+        repair = (*self.copy, *REPAIR, "--yes", "--overwrite-newer")
         repairing = self.box.spawn("repair.log", *repair, "--parallel=1")
         self.box.await_output(repairing, "repair.log", "deleted: k.t")
         repairing.kill()
