@@ -88,7 +88,8 @@ class WholeTransactionTest(SnapshotClients):
                     self.assertEqual(total(session, text), TOTAL, text)
 
     def test_no_total_fails_during_a_move(self) -> None:
-        nodes = Nodes(self.box, "cluster", 1, deadline="3s").start()
+        # Each step of the move outlasts the timeout of a snapshot.
+        nodes = Nodes(self.box, "cluster", 1, deadline="5s").start()
         nodes.cql(SCHEMA.replace(replication(3), replication(1)))
         session = self.connect(nodes)
         first = session.cluster.get_control_connection_host()
