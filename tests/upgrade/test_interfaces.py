@@ -24,7 +24,13 @@ class Interfaces(unittest.TestCase):
         self.assertLessEqual({"three-node.toml", "six-node.toml", "reference.toml"}, {file.name for file in files})
         with unpacked(self.folder / "interfaces") as (cluster, _):
             for file in files:
-                cluster.output(NEW, "check-config", install_configuration(cluster, file))
+                copy = install_configuration(cluster, file)
+                if file.name == "reference.toml":
+                    # It listens on a network without logins, so it needs the upgrade step of 0.7.0.
+                    self.assertIn("allow_anonymous", cluster.run(NEW, "check-config", copy).stderr)
+                    before, _, after = copy.read_text().partition("\n[auth]\n")
+                    copy.write_text(f"{before}\n[auth]\nallow_anonymous = true\n{after}")
+                cluster.output(NEW, "check-config", copy)
 
     def test_released_configuration_keys_exist(self):
         released = self.released("configuration-keys")
