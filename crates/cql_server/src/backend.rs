@@ -37,6 +37,8 @@ pub struct NewTxn {
     pub is_schema_unconfirmed: bool,
     /// Whether it is a read that may miss the latest writes, because a later transaction checks its result.
     pub may_read_near: bool,
+    /// Present for a client's write to transactional tables, if it has a driver's timestamp.
+    pub stamp: Option<Box<protocol::stamp::Stamp>>,
 }
 
 impl NewTxn {
@@ -55,6 +57,7 @@ impl NewTxn {
             snapshot: None,
             is_schema_unconfirmed: false,
             may_read_near: false,
+            stamp: None,
         }
     }
 }
@@ -111,6 +114,7 @@ impl NewTxn {
             snapshot: None,
             is_schema_unconfirmed: false,
             may_read_near: false,
+            stamp: None,
         }
     }
 }
@@ -132,6 +136,8 @@ pub enum Reason {
     },
     /// Recovery or a competing coordinator invalidated the transaction.
     Invalidated,
+    /// The write repeats another, or came after a newer one of its client.
+    Objected(protocol::stamp::Objection),
     /// One of the keys has too few live replicas.
     Unavailable {
         /// Replicas needed.
@@ -345,6 +351,11 @@ pub trait Backend: 'static {
     /// Whether writes with USING TIMESTAMP are refused, because the cluster has given write times that lie in the future.
     fn refuses_timestamps(&self) -> bool {
         false
+    }
+
+    /// The time of transaction ids.
+    fn cluster_time(&self) -> protocol::Micros {
+        protocol::Micros(self.now_us())
     }
 
     /// The time for `now()` and traces, in microseconds since 1970.

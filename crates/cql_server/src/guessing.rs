@@ -7,9 +7,10 @@ use crate::limits::heavy;
 use crate::limits::holding::Holding;
 use crate::reply::{Reply, dropped};
 use crate::server::Server;
+use crate::session::stamps;
 use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Interactive, Program, TxnAnswer};
 use cql_txn::{TxnResult, decode_result};
-use protocol::{Blob, Micros};
+use protocol::{Blob, Micros, TxnKind};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -89,7 +90,13 @@ pub(crate) async fn run(
                 requests.check(ticket)?;
                 server.check_size(&bound)?;
                 let kind = bound.kind;
-                let txn = NewTxn { owner: driver.owner(), may_read_near: driver.may_read_near(), ..reply.txn(bound) };
+                let stamp = reply
+                    .stamp
+                    .as_ref()
+                    .filter(|_| kind == TxnKind::Write)
+                    .map(|stamp| stamps::completed(stamp.clone(), &bound.keys));
+                let may_read_near = driver.may_read_near();
+                let txn = NewTxn { owner: driver.owner(), may_read_near, stamp, ..reply.txn(bound) };
                 let (sender, receiver) = oneshot::channel();
                 // It may hold many rows.
                 drop(last.take());

@@ -18,6 +18,7 @@ use crate::statement::{Plan, Statement};
 use crate::statistics::Meter;
 use crate::traces::{TraceDetails, Traced};
 use cql_txn::{Bound, CELL_BYTES, Ddl, Outcome, Projection, Scanned, Storage, TableChange, TxnResult, decode_result};
+use protocol::stamp::{Objection, Stamp};
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -68,6 +69,8 @@ pub(crate) struct Reply {
     pub(crate) concealment: Option<Box<Concealment>>,
     /// See [`NewTxn::is_schema_unconfirmed`].
     pub(crate) is_schema_unconfirmed: bool,
+    /// The stamp of a program, which each of its attempts gets.
+    pub(crate) stamp: Option<Box<Stamp>>,
     is_answered: bool,
 }
 
@@ -112,6 +115,7 @@ impl Reply {
             marks_errors: false,
             concealment: None,
             is_schema_unconfirmed: false,
+            stamp: None,
             is_answered: false,
         }
     }
@@ -134,6 +138,8 @@ impl Reply {
                 self.record_path(txn_id, Some(path));
                 self.decode(&result)
             }
+            // The write counts as executed just before the one that has replaced it.
+            Answer::NotApplied { reason: Reason::Objected(Objection::Replaced), .. } => Ok(Outcome::Void.into()),
             Answer::NotApplied { reason, text, txn_id } => {
                 if let Some(txn_id) = txn_id {
                     self.record_path(txn_id, None);
@@ -541,6 +547,8 @@ pub(crate) fn not_applied(reason: Reason, text: String) -> Error {
         Reason::Unavailable { required, alive } => {
             Error::Unavailable { message: text, required: count(required), alive: count(alive) }
         }
+        // Another attempt may have been applied, and no driver repeats a write after this error.
+        Reason::Objected(_) => Error::WriteTimeout(text),
         Reason::Refused => Error::Invalid(text),
         Reason::Internal => Error::Server(text),
     }

@@ -209,6 +209,10 @@ impl Backend for NodeProxy {
         self.view.time.is_ahead() && !self.view.config.limits.allow_stale_timestamps
     }
 
+    fn cluster_time(&self) -> protocol::Micros {
+        self.view.time.now().wall
+    }
+
     fn now_us(&self) -> u64 {
         self.view.time.calendar().wall.0
     }

@@ -35,9 +35,8 @@ pub(crate) fn txn_outcome(outcome: ClientOutcome) -> TxnOutcome {
 pub(crate) fn reason(why: &NotApplied) -> Reason {
     match why {
         NotApplied::Overloaded => Reason::Overloaded,
-        NotApplied::Invalidated | NotApplied::Rejected | NotApplied::Unheard | NotApplied::Objected(_) => {
-            Reason::Invalidated
-        }
+        NotApplied::Invalidated | NotApplied::Rejected | NotApplied::Unheard => Reason::Invalidated,
+        NotApplied::Objected(objection) => Reason::Objected(*objection),
         NotApplied::Shed(shed) => Reason::Shed {
             waiting: shed.backlog.count,
             oldest_us: shed.backlog.max_age,

@@ -248,7 +248,8 @@ impl Worker {
             answer(to_answer(txn_id, outcome), txn_trace);
         });
         let kind = if txn.ephemeral_candidate { TxnKind::EphemeralRead } else { txn.kind };
-        let submission = Submission { kind, keys: txn.keys, body: txn.body, is_traced: txn.wants_trace, stamp: None };
+        let submission =
+            Submission { kind, keys: txn.keys, body: txn.body, is_traced: txn.wants_trace, stamp: txn.stamp };
         let submit = if txn.may_read_near { RequestQueue::submit_near } else { RequestQueue::submit };
         if submit(&self.request_queue, submission, completion) {
             self.handle().coordinator.do_send(Tell(Submitted));

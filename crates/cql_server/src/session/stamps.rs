@@ -1,0 +1,90 @@
+//! Stamps a client's writes, so that the replicas recognise those that its driver resends or that arrive late.
+
+use super::Session;
+use crate::request::Parameters;
+use crate::statement::Statement;
+use cql_txn::{Bound, Schema, Value};
+use protocol::stamp::{DriverClock, Stamp};
+use protocol::{ClusterVersion, Key, Micros};
+use smallvec::SmallVec;
+use std::cell::Cell;
+use std::net::IpAddr;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// What a connection's STARTUP and timestamps say about its client.
+#[derive(Debug)]
+pub(super) struct Stamper {
+    /// Equal on all connections of one client, to any node.
+    client: u64,
+    flags: u8,
+    clock: Cell<DriverClock>,
+}
+
+impl Stamper {
+    /// `now` is the calendar time. `options` are those of STARTUP.
+    pub(super) fn new(address: IpAddr, now: Micros, options: &[(&str, &str)]) -> Self {
+        let option = |name: &str| options.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
+        // The Java and Node drivers send an id, and their timestamps never fall. Python's and gocql send none.
+        let id = option("CLIENT_ID").filter(|id| !id.is_empty());
+        let client = match id {
+            Some(id) => xxh3_64(id.as_bytes()),
+            None => xxh3_64(address.to_canonical().to_string().as_bytes()),
+        };
+        let mut flags = if id.is_some() { Stamp::REPLACEABLE } else { 0 };
+        if option("DRIVER_NAME").is_some_and(|name| name.to_ascii_lowercase().contains("gocql")) {
+            flags |= Stamp::SYNCHRONOUS;
+        }
+        Self { client, flags, clock: Cell::new(DriverClock::new(now)) }
+    }
+}
+
+impl Session {
+    /// The stamp of `bound`, a write to transactional tables. A request without a driver's timestamp has none.
+    pub(super) fn stamp(
+        &self,
+        (statement, values): (&Statement, &[Value<'_>]),
+        parameters: &Parameters<'_>,
+        (bound, schema): (&Bound, &Schema),
+        has_request_id: bool,
+    ) -> Option<Box<Stamp>> {
+        let timestamp = parameters.quorum.timestamp?;
+        let stamper = self.stamper.as_ref()?;
+        let backend = self.server.backend();
+        if backend.cluster_version() < ClusterVersion::V7 {
+            return None;
+        }
+        let mut clock = stamper.clock.get();
+        // In this order, a pause between the two readings makes the write seem older, which is safe.
+        let cluster_time = backend.cluster_time();
+        let sent_at = cluster_time - clock.age(Micros(backend.now_us()), timestamp);
+        stamper.clock.set(clock);
+        let flags =
+            if has_request_id { (stamper.flags & !Stamp::REPLACEABLE) | Stamp::HAS_REQUEST_ID } else { stamper.flags };
+        let role = self.outbox.actor().map_or("", |actor| &actor.name);
+        let stamp = Stamp {
+            client: xxh3_64_with_seed(role.as_bytes(), stamper.client),
+            timestamp,
+            digest: digest(statement, values),
+            sent_at: sent_at.0,
+            flags,
+            partitions: SmallVec::new(),
+        };
+        Some(Box::new(bound.stamp(stamp, schema)))
+    }
+}
+
+/// The `stamp` for a transaction on `keys`. One whose cells are not known names all of them.
+pub(crate) fn completed(stamp: Box<Stamp>, keys: &[Key]) -> Box<Stamp> {
+    if stamp.partitions.is_empty() { Box::new(stamp.on_whole(keys)) } else { stamp }
+}
+
+/// A driver resends the same bytes, unless it also takes a new timestamp. Unlike that of a request id, this digest
+/// therefore need not order the elements of a collection, nor resist a forger.
+fn digest(statement: &Statement, values: &[Value<'_>]) -> u32 {
+    let add = |digest: u64, value: &Value<'_>| match value {
+        Value::Null => xxh3_64_with_seed(b"null", !digest),
+        Value::NotSet => xxh3_64_with_seed(b"not set", !digest),
+        Value::Bytes(bytes) => xxh3_64_with_seed(bytes, digest),
+    };
+    values.iter().fold(xxh3_64(statement.text().as_bytes()), add) as u32
+}
