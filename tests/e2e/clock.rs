@@ -341,6 +341,10 @@ async fn a_node_that_starts_without_a_majority_shows_no_expired_value_and_starts
     processes.wait_until(|| processes.log(0).contains("does not know the time")).await;
     let connection = processes.connect(0).await;
     let send = async |text: &str| connection.query(text, &[], &RequestOptions::default()).await;
+    // The node is the only replica of some of these partitions. It may first wait for a refresh of its schema.
+    for id in 0..30 {
+        send(&format!("SELECT v FROM k.t WHERE id = {id}")).await.expect_err("a value may have expired");
+    }
     let id = 0;
     let expiring = [
         format!("SELECT v FROM k.t WHERE id = {id}"),

@@ -216,7 +216,7 @@ class ViewCopyTest(CaptureTest):
         self.box.run(*copy, "--schema-only")
         target.cql("INSERT INTO k.t (p, g, name) VALUES (98, 0, 'n1') USING TIMESTAMP 1")
         self.assertRegex(self.outputs(*copy, code=3), "\nbuilt materialized view.*\nnot built: unique index.*n1")
-        self.assertIn("lacks unique index k.one_name", self.outputs(*copy, "--verify", "--repair", code=3))
+        self.assertIn("lacks unique index k.one_name", self.outputs(*copy, "--verify", "--repair", "--yes", code=3))
         self.assertIn("\nbuilt unique index k.one_name", self.box.run(*copy))
         self.assertIn("objects and grants to create: 0", self.box.run(*copy))
         self.box.run(*copy, "--verify")
