@@ -261,7 +261,7 @@ class BackupTest(OperationsTest):
         self.assert_fails(1, "the backup is incomplete", "backup", "verify", "b")
         old.cql("DELETE FROM k.t WHERE p = 0")
         (self.box.dir / "b/manifest.json#1").write_text("an interrupted write")
-        continued = self.box.attempt(*old.backup("create", "b", "--pace=100"))
+        continued = self.box.attempt(*old.backup("create", "b", "--pace=100", "--resume"))
         self.assertRegex(continued.stderr + continued.stdout, "(?s)continuing backup .* after [1-9].*is complete")
         self.assertEqual(list((self.box.dir / "b").rglob("*#*")), [])
 

@@ -143,7 +143,7 @@ class LocationTest(OperationsTest):
         bucket.intercept = lambda method, key: 403 if (method, key) == ("PUT", FIRST_PART) else None
         self.assert_fails(1, "403", *self.create(PLACE))
         bucket.intercept = lambda _method, _key: None
-        again = self.box.attempt(*self.create(PLACE))
+        again = self.box.attempt(*self.create(PLACE), "--resume")
         self.assertRegex(again.stderr + again.stdout, "(?s)^continuing backup.*is complete")
 
     def test_a_bucket_that_times_out_and_demands_checksums_needs_no_variables(self) -> None:

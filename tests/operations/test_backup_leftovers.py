@@ -61,7 +61,7 @@ class LeftoverTest(CaptureTest):
         directories = ("--data-dir=lost/node-1", "--data-dir=old/data/node-2", "--yes")
         self.assert_fails(1, "another cluster than node 1", *nodes.backup("salvage", "salvaged", *directories))
 
-    def test_a_repeated_backup_starts_over_without_a_snapshot_and_otherwise_states_its_age(self) -> None:
+    def test_a_repeated_backup_starts_over_unless_it_may_resume_and_has_its_snapshot(self) -> None:
         bucket = Bucket(self.box)
         nodes = self.begin(4)
         hardened = "CREATE TABLE h.t (p int PRIMARY KEY, v int) WITH hardened = true"
@@ -81,8 +81,8 @@ class LeftoverTest(CaptureTest):
             self.assert_fails(1, "403", *create(name))
             bucket.intercept = lambda _method, _key: None
 
-        def repeat(name: str, message: str, rows: int) -> None:
-            again = self.box.attempt(*create(name))
+        def repeat(name: str, message: str, rows: int, resumes: bool = True) -> None:
+            again = self.box.attempt(*create(name), *(["--resume"] if resumes else []))
             self.assertEqual(again.returncode, 0, again.stderr)
             self.assertRegex(again.stderr, message)
             self.assertIn(f"k.t: {rows} entries", self.box.run("backup", "verify", f"s3://backups/{name}"))
@@ -98,10 +98,13 @@ class LeftoverTest(CaptureTest):
         nodes.cql("INSERT INTO k.t (p) VALUES (20)")
         repeat("recent", r"continuing backup .* its point is at \S+, .*\d\w+ ago, and it lacks later transactions", 20)
         repeat("released", "starting again", 21)
+        interrupt("plain", "quorum")
+        nodes.cql("INSERT INTO k.t (p) VALUES (21)")
+        repeat("plain", "only --resume accepts; starting again", 22, resumes=False)
         nodes.shut_down(*nodes.ids)
         nodes.start()
         for name in ("hardened", "no-quorum-snapshot", "no-quorum-table", "quorum"):
-            repeat(name, "starting again", 21)
+            repeat(name, "starting again", 22)
 
     def test_the_cursors_and_files_of_a_lost_cluster_are_not_taken_for_its_successors(self) -> None:
         nodes = self.begin()

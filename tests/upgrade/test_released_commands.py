@@ -49,7 +49,7 @@ class ReleasedCommands(unittest.TestCase):
         cluster = self.cluster
         rows = backups.write_both_modes(cluster)
         backups.interrupt_backup(cluster)
-        done = cluster.run(NEW, *backups.command(cluster, "create", "--pace=100"))
+        done = cluster.run(NEW, *backups.command(cluster, "create", "--pace=100", "--resume"))
         # Release 0.3.0 takes no snapshot of the quorum tables.
         self.assertRegex(
             done.stderr, r"continuing backup \S+ after [1-9]" if RELEASED_VERSION >= 4 else "starting again"

@@ -30,6 +30,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) signers: Option<&'a Policy>,
     /// The share of the time that is spent reading, in percent.
     pub(crate) pace: u32,
+    /// See [`crate::create::Options::accepts_blamed`].
+    pub(crate) accepts_blamed: bool,
 }
 
 pub(crate) struct Reader<'a> {
@@ -50,10 +52,14 @@ impl Plan<'_> {
         let assigned = assigned.map_err(failed)?;
         for (node, ranges) in assigned.iter().filter(|_| is_transactional) {
             if ranges.iter().any(|range| blames.within(*range).contains(*node)) {
-                nodes.env.log(&format!(
-                    "warning: a majority needs node {}, which a check has blamed, so the backup may have its wrong rows",
-                    node.0
-                ));
+                let why = format!("a majority needs node {}, which a check has blamed", node.0);
+                if !self.accepts_blamed {
+                    return Err(nodes.error(&format!(
+                        "the backup is incomplete: {why}; start the other replicas, or pass --accept-loss to risk its \
+                         wrong rows"
+                    )));
+                }
+                nodes.env.log(&format!("warning: {why}, so the backup may have its wrong rows"));
             }
         }
         Ok(Merge::new(assigned, from))

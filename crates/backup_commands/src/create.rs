@@ -72,8 +72,19 @@ impl Progress {
     }
 }
 
+/// How a full backup is taken.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// The share of the time spent copying, in percent.
+    pub pace: u32,
+    /// Whether to continue an unfinished backup, which lacks the transactions since it began.
+    pub resumes: bool,
+    /// Whether to read a replica that a check has blamed, if the others are no majority.
+    pub accepts_blamed: bool,
+}
+
 struct Creation<'a> {
-    pace: u32,
+    options: Options,
     purpose: Purpose,
     /// `None` if the backup must have every table.
     tolerance: Option<Tolerance>,
@@ -81,9 +92,9 @@ struct Creation<'a> {
     nodes: Nodes,
 }
 
-/// Takes a backup, or continues the unfinished one. `pace` is the share of the time spent copying, in percent.
-pub async fn run(location: &Location, target: &Target, pace: u32) -> Result<Manifest, Error> {
-    let manifest = take(location, Nodes::connect(target).await?, pace, Purpose::Single, None).await?;
+/// Takes a backup, or continues the unfinished one.
+pub async fn run(location: &Location, target: &Target, options: Options) -> Result<Manifest, Error> {
+    let manifest = take(location, Nodes::connect(target).await?, options, Purpose::Single, None).await?;
     if let Some(doubt) = manifest.doubt_about_batches() {
         location.env.say(&summary(&manifest));
         return Err(Error::Failed(format!(
@@ -96,10 +107,10 @@ pub async fn run(location: &Location, target: &Target, pace: u32) -> Result<Mani
 }
 
 /// Like [`run`], but leaves out the tables that cannot be read, and names them.
-pub async fn run_on_available(location: &Location, target: &Target, pace: u32) -> Result<Manifest, Error> {
+pub async fn run_on_available(location: &Location, target: &Target, options: Options) -> Result<Manifest, Error> {
     if target.hardened_only.is_some() {
         // The hardened tables are left out only as a whole.
-        return run(location, target, pace).await;
+        return run(location, target, options).await;
     }
     let nodes = Nodes::connect(target).await?;
     if nodes.version().await? < ClusterVersion::V4 {
@@ -111,7 +122,7 @@ pub async fn run_on_available(location: &Location, target: &Target, pace: u32) -
         return Err(error);
     }
     let tolerance = Tolerance { spares_hardened: true, ..Tolerance::default() };
-    let manifest = take(location, nodes, pace, Purpose::Single, Some(tolerance)).await?;
+    let manifest = take(location, nodes, options, Purpose::Single, Some(tolerance)).await?;
     let ending = if manifest.omitted.is_empty() { "is complete" } else { "has all other tables" };
     location.env.say(&format!("{}the backup {ending}\n", summary(&manifest)));
     Ok(manifest)
@@ -130,7 +141,7 @@ pub(crate) fn check_version(location: &Location, version: ClusterVersion) -> Res
 pub(crate) async fn take(
     location: &Location,
     nodes: Nodes,
-    pace: u32,
+    options: Options,
     purpose: Purpose,
     tolerance: Option<Tolerance>,
 ) -> Result<Manifest, Error> {
@@ -144,17 +155,17 @@ pub(crate) async fn take(
                 plain(format!("{}.{}", keyspace.name, table.name))
             )));
         }
-        // The lock creates the directory. An unfinished backup needs no new point.
+        // The lock creates the directory. A continued backup needs no new point.
         if !nodes.are_hardened_only()
             && let Err(refusal) = point::check_quorums(&nodes)
-            && !location.has(PROGRESS_FILE).await?
+            && !(options.resumes && location.has(PROGRESS_FILE).await?)
         {
             writer::check_unused(location).await?;
             return Err(refusal);
         }
     }
     let writer = Writer::lock(location).await?;
-    writer.write(Box::pin(Creation { pace, purpose, tolerance, writer: &writer, nodes }.copy_all())).await
+    writer.write(Box::pin(Creation { options, purpose, tolerance, writer: &writer, nodes }.copy_all())).await
 }
 
 impl Creation<'_> {
@@ -335,6 +346,9 @@ impl Creation<'_> {
         if self.purpose == Purpose::Single && !progress.has_snapshot() {
             return Ok(Some("no node still has its snapshot".to_owned()));
         }
+        if !self.options.resumes {
+            return Ok(Some("it would lack the later transactions, which only --resume accepts".to_owned()));
+        }
         // Reading the parts may take longer than a node keeps an unused snapshot.
         let keep_snapshots = async {
             loop {
@@ -375,7 +389,8 @@ impl Creation<'_> {
             sources,
             has_quorum_snapshot,
             signers,
-            pace: self.pace,
+            pace: self.options.pace,
+            accepts_blamed: self.options.accepts_blamed,
         };
         let mut reader = Reader::new(plan, &self.nodes, progress.position())?;
         let mut screen = Screen::new(&self.nodes.env, stage, &progress.manifest, attested.map(|of| &of.policy));

@@ -245,6 +245,8 @@ async fn registers(
         has_quorum_snapshot: false,
         signers: None,
         pace: 100,
+        // The copy of the rows decides that.
+        accepts_blamed: true,
     };
     let mut reader = Reader::new(plan, nodes, None)?;
     let mut screen = Screen::of_registers(&nodes.env);

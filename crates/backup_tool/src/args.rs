@@ -18,13 +18,19 @@ pub struct Args {
 /// The sub-commands of `backup`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Action {
-    /// Copy all tables, the schema and the roles of a running cluster. Run it again to continue after an interruption.
+    /// Copy all tables, the schema and the roles of a running cluster.
     Create {
         #[command(flatten)]
         create: CreateArgs,
         /// Leave out the tables that cannot be read, as when the only region of a keyspace is lost, and name them.
         #[arg(long)]
         skip_unavailable: bool,
+        /// Continue an interrupted backup instead of starting over. It then lacks the transactions since it first began.
+        #[arg(long)]
+        resume: bool,
+        /// Read a replica that a check has blamed for wrong rows, if the others are no majority.
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// Keep storing the changes of all transactional tables, with a full backup at intervals, until it is interrupted.
     Continuous(ContinuousArgs),

@@ -40,11 +40,15 @@ fn from_node(error: node::Error) -> Error {
 
 async fn dispatch(env: &Env, action: &Action) -> Result<(), Error> {
     match action {
-        Action::Create { create: args, skip_unavailable: false } => {
-            create::run(&args.open(env)?, &args.target.resolve(env)?, args.pace).await.map(drop)
-        }
-        Action::Create { create: args, skip_unavailable: true } => {
-            create::run_on_available(&args.open(env)?, &args.target.resolve(env)?, args.pace).await.map(drop)
+        Action::Create { create: args, skip_unavailable, resume, accept_loss } => {
+            let location = args.open(env)?;
+            let target = args.target.resolve(env)?;
+            let options = create::Options { pace: args.pace, resumes: *resume, accepts_blamed: *accept_loss };
+            if *skip_unavailable {
+                create::run_on_available(&location, &target, options).await.map(drop)
+            } else {
+                create::run(&location, &target, options).await.map(drop)
+            }
         }
         Action::Continuous(ContinuousArgs { period, full_period, create }) => {
             let options = capture::Options { period: *period, full_period: *full_period, pace: create.pace };

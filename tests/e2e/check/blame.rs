@@ -2,8 +2,9 @@
 
 use super::damage::Damage;
 use super::{fill, ok, rebuild, stop};
-use crate::e2e::cluster::processes::{Processes, WAIT_TIMEOUT};
+use crate::e2e::cluster::processes::{PROGRAM, Processes, WAIT_TIMEOUT};
 use client::RequestOptions;
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -71,6 +72,24 @@ async fn the_row_survives_a_lost_disk_between_two_checks() {
     rebuild(&mut processes, 0).await;
     processes.wait_until(|| !is_node_1_blamed(&processes)).await;
     assert_cured(&processes).await;
+}
+
+#[tokio::test]
+async fn a_backup_reads_a_blamed_replica_only_with_consent() {
+    let mut processes = without_row_on_node_1("check-backup").await;
+    assert!(processes.check(&[]).1.contains("1 missing row on node 1"));
+    processes.wait_until(|| is_node_1_blamed(&processes)).await;
+    processes.kill(1);
+    let create = |more: &[&str]| {
+        let mut command = Command::new(PROGRAM);
+        command.args(["backup", "create", "b", "--pace=100", "--config"]).arg(&processes.file).args(more);
+        let ran = command.current_dir(processes.dir.path()).output().expect("runs");
+        (ran.status.code(), String::from_utf8_lossy(&ran.stderr).into_owned())
+    };
+    let (code, log) = create(&[]);
+    assert!(code == Some(1) && log.contains("a majority needs node 1, which a check has blamed"), "{log}");
+    let (code, log) = create(&["--accept-loss"]);
+    assert!(code == Some(0) && log.contains("may have its wrong rows"), "{log}");
 }
 
 #[tokio::test]

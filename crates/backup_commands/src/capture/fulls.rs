@@ -112,7 +112,9 @@ impl Fulls<'_> {
         // Even an attempt that fails may have completed the backup, so only the files say what to do next.
         self.listed_at = None;
         self.has_failed_copy = true;
-        let taken = create::take(&inner, nodes, options.pace, Purpose::Capture, tolerance).await;
+        // The changes cover the time since an earlier attempt, and a capture has no operator to ask about a blame.
+        let full = create::Options { pace: options.pace, resumes: true, accepts_blamed: true };
+        let taken = create::take(&inner, nodes, full, Purpose::Capture, tolerance).await;
         while taken.is_err()
             && env.mutant(Mutant::FinishedFolderReused)
             && inner.has(backup::Manifest::FILE).await != Ok(false)
