@@ -124,7 +124,7 @@ pub async fn run(
         location.env.log(&format!("warning: {warning}"));
     }
     if !source.moment.manifest.roles.is_empty() && !nodes.are_hardened_only() {
-        warn_without_logins(&nodes).await?;
+        check_logins(&nodes, options.new_name.is_none() && !options.skip_roles).await?;
     }
     nodes.describe().await?;
     match &prepared {
@@ -145,13 +145,19 @@ pub async fn run(
     })
 }
 
-async fn warn_without_logins(nodes: &Nodes) -> Result<(), Error> {
+/// A node without logins refuses all clients once the cluster has roles, so it would end the restore that `installs_roles`.
+async fn check_logins(nodes: &Nodes, installs_roles: bool) -> Result<(), Error> {
     let finding = if nodes.version().await? < ClusterVersion::V5 {
         "unless this cluster requires logins,"
     } else {
         let replies = nodes.try_each(nodes.to_all(&Request::HasLogins)).await;
-        if replies.iter().all(|(_, reply)| *reply != Ok(Reply::Flag(false))) {
-            return Ok(());
+        let Some((node, _)) = replies.iter().find(|(_, reply)| *reply == Ok(Reply::Flag(false))) else { return Ok(()) };
+        if installs_roles {
+            return Err(refused(format!(
+                "the backup has roles, but node {} has no logins; set [auth] enabled = true on all nodes, or pass \
+                 --skip-roles to let anyone use the restored tables",
+                node.0
+            )));
         }
         "this cluster requires no login, so"
     };
