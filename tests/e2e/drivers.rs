@@ -168,9 +168,105 @@ fn gocql_package_installs_from_an_archive_and_from_git() {
     run("packages.py", &["go"]);
 }
 
-/// Frameworks on top of the drivers, and what takes long to build or to start.
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_requests_in_a_frozen_or_killed_node() {
+    run("test_resends.py", &["python", "FrozenNode", "KilledCoordinator"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_requests_in_a_frozen_node() {
+    run("test_resends.py", &["java", "FrozenNode"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_wrong_clocks_lose_no_write() {
+    run("test_write_order.py", &["python", "Clocks"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_writes_beside_faults() {
+    run("test_resends.py", &["python", "ShortRun"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_writes_beside_faults() {
+    run("test_resends.py", &["java", "ShortRun"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install go"]
+fn gocql_writes_beside_faults() {
+    run("test_resends.py", &["gocql", "ShortRun"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install node"]
+fn node_writes_beside_faults() {
+    run("test_resends.py", &["node", "ShortRun"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_loads_without_faults() {
+    run("test_write_order.py", &["python", "Loads"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_loads_without_faults() {
+    run("test_write_order.py", &["java", "Loads"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install go"]
+fn gocql_loads_without_faults() {
+    run("test_write_order.py", &["gocql", "Loads"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install node"]
+fn node_loads_without_faults() {
+    run("test_write_order.py", &["node", "Loads"]);
+}
+
+/// Frameworks on top of the drivers, long runs, and what takes long to build or to start.
 mod exhaustive {
     use super::run;
+
+    #[test]
+    #[ignore = "needs tests/drivers/install python"]
+    fn python_writes_beside_many_faults() {
+        run("test_resends.py", &["python", "LongRun"]);
+    }
+
+    #[test]
+    #[ignore = "needs tests/drivers/install java"]
+    fn java_writes_beside_many_faults() {
+        run("test_resends.py", &["java", "LongRun"]);
+    }
+
+    #[test]
+    #[ignore = "needs tests/drivers/install go"]
+    fn gocql_writes_beside_many_faults() {
+        run("test_resends.py", &["gocql", "LongRun"]);
+    }
+
+    #[test]
+    #[ignore = "needs tests/drivers/install node"]
+    fn node_writes_beside_many_faults() {
+        run("test_resends.py", &["node", "LongRun"]);
+    }
+
+    #[test]
+    #[ignore = "needs tests/drivers/install go"]
+    fn gocql_v2_writes_beside_many_faults() {
+        run("test_resends.py", &["gocql-v2", "LongRun"]);
+    }
 
     #[test]
     #[ignore = "needs tests/drivers/install java"]
