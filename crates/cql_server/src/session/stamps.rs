@@ -31,7 +31,8 @@ impl Stamper {
             None => xxh3_64(address.to_canonical().to_string().as_bytes()),
         };
         let mut flags = if id.is_some() { Stamp::REPLACEABLE } else { 0 };
-        if option("DRIVER_NAME").is_some_and(|name| name.to_ascii_lowercase().contains("gocql")) {
+        // gocql's name is empty in a program that lists no modules in its build information, such as a test.
+        if option("DRIVER_NAME").is_some_and(|name| name.is_empty() || name.to_ascii_lowercase().contains("gocql")) {
             flags |= Stamp::SYNCHRONOUS;
         }
         Self { client, flags, clock: Cell::new(DriverClock::new(now)) }
