@@ -9,14 +9,18 @@
 //! 3. It has then checked that the second is the newer one, and no repeat.
 //!
 //! The records are kept in memory only. A store that may lack one which matters casts no vote either, so the argument
-//! holds through restarts and evictions. An objection changes no state, and to consensus it is a lost message.
+//! holds through restarts and evictions: it objects to a write that was sent before the loss, and takes an unfinished
+//! write without records for a rival of every write to its keys. An objection changes no state, and to consensus it is a
+//! lost message.
 
 mod rivalry;
+#[cfg(test)]
+mod tests;
 
 use protocol::stamp::{Objection, Stamp, Touches};
 use protocol::{Bytes, Micros, Size, TxnId, invariant};
 use rivalry::{Rivalry, Written};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 use std::ops::Range;
@@ -97,6 +101,8 @@ pub(crate) struct RecentWrites {
     chains: FxHashMap<(u64, u64), Chain>,
     /// The numbers of the records of each unfinished transaction.
     unfinished: FxHashMap<TxnId, Range<u64>>,
+    /// The unfinished writes whose records a restart or an eviction may have taken.
+    pub(crate) unrecorded: FxHashSet<TxnId>,
     /// When the store voted for the newest evicted record.
     evicted_through: Micros,
     /// The highest evicted timestamp of each client.
@@ -120,7 +126,6 @@ impl RecentWrites {
         now: Micros,
     ) -> Result<(), Obstacle> {
         invariant!(!self.unfinished.contains_key(&id), "a store admits {id} once");
-        self.evict(now);
         let start = self.end();
         for (member, stamp) in stamps {
             for (partition, touches) in stamp.partitions.iter().filter(|(partition, _)| owns(*partition)) {
@@ -175,9 +180,7 @@ impl RecentWrites {
 
     /// Checks one partition of a write. The records from the number `own` on are of earlier members of its bundle.
     fn judge(&self, stamp: &Stamp, partition: u64, touches: &[u8], own: u64) -> Result<(), Obstacle> {
-        let sent_at = Micros(stamp.sent_at);
-        let is_evicted = || self.evicted.get(&stamp.client).is_some_and(|newest| *newest >= stamp.timestamp);
-        if sent_at < self.lost_through || (sent_at < self.evicted_through && is_evicted()) {
+        if self.may_have_evicted_rival(stamp) {
             return Err(Obstacle::Objection(Objection::TooOld));
         }
         let Some(chain) = self.chains.get(&(stamp.client, partition)) else { return Ok(()) };
@@ -218,6 +221,18 @@ impl RecentWrites {
             (None, Some(number)) => Err(self.awaiting(number)),
             (None, None) => Ok(()),
         }
+    }
+
+    /// `sent_at` is only an estimate, so a write that seems to follow the eviction of a newer timestamp passes only if
+    /// it comes from another clock, as in [`is_of_another_clock`].
+    fn may_have_evicted_rival(&self, stamp: &Stamp) -> bool {
+        let sent_at = Micros(stamp.sent_at);
+        let is_rival = |newest: &i64| {
+            let lead = Micros(newest.abs_diff(stamp.timestamp)) + (sent_at - self.evicted_through);
+            *newest >= stamp.timestamp && (sent_at < self.evicted_through || lead < RETENTION)
+        };
+        let may_be_near = sent_at < self.evicted_through + RETENTION;
+        sent_at < self.lost_through || (may_be_near && self.evicted.get(&stamp.client).is_some_and(is_rival))
     }
 
     /// A write with the timestamp of one that has been applied may be a new one from a clock that stands still.
@@ -283,7 +298,8 @@ impl RecentWrites {
         }
     }
 
-    fn evict(&mut self, now: Micros) {
+    /// Removes the records that are too old or too many. Call it before [`Self::admit`].
+    pub(crate) fn evict(&mut self, now: Micros) {
         let mut had_unfinished = false;
         while let Some(oldest) = self.records.front()
             && (oldest.voted_at + RETENTION < now
@@ -306,6 +322,8 @@ impl RecentWrites {
             }
         }
         if had_unfinished {
+            let evicted = self.unfinished.iter().filter(|(_, numbers)| numbers.start < self.first);
+            self.unrecorded.extend(evicted.map(|(id, _)| *id));
             self.unfinished.retain(|_, numbers| numbers.end > self.first);
         }
         invariant!(self.chains.len() <= self.records.len(), "each chain has a record");

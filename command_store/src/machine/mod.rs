@@ -378,7 +378,7 @@ impl<H: Hooks> CommandStore<H> {
             StoreInput::PeerChanged(peer) => self.on_peer_changed(turn.now.mono, peer),
             StoreInput::Suspicions(suspicions) => self.on_suspicions(turn.now.mono, &suspicions),
             StoreInput::Topology(topology) => {
-                self.note_gained_keys(turn.now.mono, &topology);
+                self.note_moves(turn.now.mono, &topology);
                 self.on_topology(topology);
             }
             StoreInput::Dropped(dropped) => {

@@ -95,9 +95,11 @@ impl<H: Hooks> Replay<H> {
     /// Returns the restored store, with its timers restarted from `now`.
     pub fn finish(mut self, now: Micros) -> CommandStore<H> {
         self.store.watermarks.adopt(&self.store.config.topology);
-        self.store.stamps.restarted_at = self.has_run.then_some(now);
         self.store.begin_drain();
         self.store.drop_below_gc();
+        if self.has_run {
+            self.store.note_restart(now);
+        }
         let ids = self.store.txn_ids();
         for id in &ids {
             self.store.project(*id);

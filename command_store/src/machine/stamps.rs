@@ -7,7 +7,9 @@ use super::{CommandStore, ReplyTo, Turn};
 use crate::recent_writes::{Obstacle, Outcome, RecentWrites};
 use protocol::message::{PreAccept, ReplyVerb, Request, Verb};
 use protocol::stamp::{Objection, Stamp, partition_id};
-use protocol::{Blob, Hooks, Key, Micros, Mutant, Now, Scope, Status, Topology, TxnId, bundle};
+use protocol::{
+    Blob, Hooks, Key, Micros, Mutant, Now, Placement, Replicas, Scope, Status, Topology, TxnId, TxnKind, bundle,
+};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -31,9 +33,9 @@ pub(super) struct Stamps {
     held: BTreeMap<TxnId, Held>,
     /// Whether some held request awaits nothing.
     pub(super) has_released: bool,
-    /// The monotonic time of the start, if the store has run before and so has lost its records.
-    pub(super) restarted_at: Option<Micros>,
-    /// The topologies in which a shard began to move, each with the monotonic time at which the next one replaced it.
+    /// The monotonic time from which on the store knows its votes and its topologies, unless it has always.
+    known_since: Option<Micros>,
+    /// The last topologies before a shard needed a further quorum, each with the monotonic time at which it ended.
     before_moves: VecDeque<(Micros, Arc<Topology>)>,
 }
 
@@ -54,8 +56,11 @@ impl<H: Hooks> CommandStore<H> {
         let mut partitions: SmallVec<[u64; 16]> = own.iter().map(partition_id).collect();
         partitions.sort_unstable();
         let owns = |partition| partitions.binary_search(&partition).is_ok();
-        let admitted = if self.may_have_missed_rivals(turn.now, &pre_accept.stamps, &own) {
+        self.stamps.recent.evict(turn.now.wall);
+        let admitted = if self.may_have_missed_rivals(turn.now, id, &pre_accept.stamps, &own) {
             Err(Obstacle::Objection(Objection::TooOld))
+        } else if let Some(rival) = self.unrecorded_write_at(&own) {
+            Err(Obstacle::Awaits(rival))
         } else {
             self.stamps.recent.admit(id, &pre_accept.stamps, owns, turn.now.wall)
         };
@@ -75,31 +80,54 @@ impl<H: Hooks> CommandStore<H> {
         None
     }
 
-    /// Whether one of the writes was sent before the store started, or before it got one of the `keys`.
-    fn may_have_missed_rivals(&self, now: Now, stamps: &[(u8, Stamp)], keys: &[Key]) -> bool {
+    /// Whether one of the writes was sent before the store started, or when other replicas decided on one of the `keys`.
+    fn may_have_missed_rivals(&self, now: Now, id: TxnId, stamps: &[(u8, Stamp)], keys: &[Key]) -> bool {
         let oldest = stamps.iter().map(|(_, stamp)| stamp.sent_at).min().unwrap_or(u64::MAX);
         let age = now.wall - Micros(oldest);
         let was_sent_before = |time: Micros| age > now.mono - time;
-        if self.stamps.restarted_at.is_some_and(was_sent_before) && !self.hooks.mutant(Mutant::RestartKeepsRivals) {
+        if self.stamps.known_since.is_some_and(was_sent_before) && !self.hooks.mutant(Mutant::RestartKeepsRivals) {
             return true;
         }
-        // During a move, a write also needs the votes of the earlier replicas, which have the records.
-        let has_moved_here = |earlier: &Topology, key: &Key| {
-            earlier.shard_of(key.routing).is_some_and(|shard| !shard.has_voter(self.config.node))
-                && self.config.topology.shard_of(key.routing).is_some_and(|shard| !shard.is_moving())
+        // Only two majorities of the same replicas are sure to meet. During a move, a write still needs the earlier ones.
+        let has_moved = |earlier: &Topology, key: &Key| {
+            let shards = earlier.shard_of(key.routing).zip(self.config.topology.shard_of(key.routing));
+            shards.is_some_and(|(was, is)| {
+                !is.placement(id.epoch()).deciding_sets().any(|set| needs_quorum_of(was.latest(), set))
+            })
         };
         let mut since_sent = self.stamps.before_moves.iter().rev().take_while(|(until, _)| was_sent_before(*until));
-        since_sent.any(|(_, earlier)| keys.iter().any(|key| has_moved_here(earlier, key)))
+        since_sent.any(|(_, earlier)| keys.iter().any(|key| has_moved(earlier, key)))
     }
 
-    /// Remembers the current topology, if the store gets keys in `next`.
-    pub(super) fn note_gained_keys(&mut self, now: Micros, next: &Topology) {
-        let node = self.config.node;
+    /// An unfinished write to one of the `keys` whose stamps the store may have lost.
+    fn unrecorded_write_at(&self, keys: &[Key]) -> Option<TxnId> {
+        let unrecorded = &self.stamps.recent.unrecorded;
+        if unrecorded.is_empty() {
+            return None;
+        }
+        let entries = keys.iter().filter_map(|key| self.keys.get(key)).flat_map(|cfk| cfk.entries());
+        let unfinished = entries.filter(|entry| !entry.status.is_done() && !entry.is_applied_early);
+        unfinished.map(|entry| entry.id).find(|id| unrecorded.contains(id))
+    }
+
+    /// Notes that the store has run before, and has lost its records.
+    pub(super) fn note_restart(&mut self, now: Micros) {
+        self.stamps.known_since = Some(now);
+        let unfinished = self.commands.iter().filter(|(_, tracked)| !tracked.command.status().is_terminal());
+        self.stamps.recent.unrecorded =
+            unfinished.map(|(id, _)| *id).filter(|id| id.kind() == TxnKind::Write).collect();
+    }
+
+    /// Remembers the current topology, if a shard of the store needs a further quorum in `next`.
+    pub(super) fn note_moves(&mut self, now: Micros, next: &Topology) {
+        // A command that the store has dropped with its keys never finishes here.
+        self.stamps.recent.unrecorded.retain(|id| self.commands.contains_key(id));
         let current = &self.config.topology;
-        let mut own = next.shards().iter().filter(|shard| shard.has_voter(node));
-        if own.any(|shard| current.shards_in(shard.range).any(|(_, earlier)| !earlier.has_voter(node))) {
+        let own = next.shards().iter().filter(|shard| shard.has_voter(self.config.node));
+        let mut sets = own.flat_map(|shard| shard.latest().deciding_sets().map(|set| (shard.range, set)));
+        if sets.any(|(range, set)| current.shards_in(range).any(|(_, was)| !needs_quorum_of(was.latest(), set))) {
             if self.stamps.before_moves.len() == TOPOLOGIES_MAX {
-                self.stamps.before_moves.pop_front();
+                self.stamps.known_since = self.stamps.before_moves.pop_front().map(|(until, _)| until);
             }
             self.stamps.before_moves.push_back((now, Arc::clone(current)));
         }
@@ -114,33 +142,51 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Records what the members of `id`, which is applied or invalidated, have done.
     pub(super) fn finish_stamps(&mut self, id: TxnId) {
+        let unrecorded = &mut self.stamps.recent.unrecorded;
+        if !unrecorded.is_empty() && unrecorded.remove(&id) {
+            self.release_held(id);
+        }
+        self.finish_stamps_where(id, |_| true);
+    }
+
+    /// Records that the split bundle `id` is applied at `keys`, so that no write to them waits for its other keys.
+    pub(super) fn finish_stamps_at(&mut self, id: TxnId, keys: &[Key]) {
+        self.finish_stamps_where(id, |partition| keys.iter().any(|key| partition_id(key) == partition));
+        self.release_held(id);
+    }
+
+    fn finish_stamps_where(&mut self, id: TxnId, is_finished: impl Fn(u64) -> bool) {
         if !self.stamps.recent.is_unfinished(id) {
             return;
         }
+        let outcomes = self.outcomes_of(id);
+        let is_invalidated = self.known(id).status() == Status::Invalidated;
+        let unknown = if is_invalidated { Outcome::NoEffect } else { Outcome::MaybeApplied };
+        self.stamps.recent.finish(id, |member, partition| match is_finished(partition) {
+            true => outcomes.get(usize::from(member)).copied().unwrap_or(unknown),
+            false => Outcome::Unfinished,
+        });
+        self.release_held(id);
+    }
+
+    /// The outcome of each member of `id`; empty if the store has no result. A deferred member runs again with the same
+    /// stamp, so even a split bundle must tell it from an applied one.
+    fn outcomes_of(&self, id: TxnId) -> SmallVec<[Outcome; bundle::MEMBERS_MAX]> {
         let command = self.known(id);
         let outcome_of = |result: Option<&Blob>| match result {
             Some(result) if self.semantics.has_taken_effect(result) => Outcome::Applied,
             _ => Outcome::NoEffect,
         };
-        let mut outcomes = SmallVec::<[Outcome; bundle::MEMBERS_MAX]>::new();
+        let of_members = |result: &Blob| bundle::results(result).iter().map(|own| outcome_of(own.as_ref())).collect();
+        let of_parts = || {
+            let (body, at, keys) = (&command.txn()?.body, command.execute_at()?, command.route()?.keys());
+            Some(bundle::execute_parts(&*self.semantics, body, (id, at), keys, &command.parts()?.data).result)
+        };
         match command.outcome().map(|outcome| &outcome.result) {
-            Some(result) if result.kind == bundle::KIND => {
-                outcomes.extend(bundle::results(result).iter().map(|result| outcome_of(result.as_ref())));
-            }
-            Some(result) => outcomes.push(outcome_of(Some(result))),
-            None => {}
+            Some(result) if result.kind == bundle::KIND => of_members(result),
+            Some(result) => smallvec::smallvec![outcome_of(Some(result))],
+            None => of_parts().as_ref().map(of_members).unwrap_or_default(),
         }
-        let unknown = if command.status() == Status::Invalidated { Outcome::NoEffect } else { Outcome::MaybeApplied };
-        self.stamps.recent.finish(id, |member, _| outcomes.get(usize::from(member)).copied().unwrap_or(unknown));
-        self.release_held(id);
-    }
-
-    /// Records that the split bundle `id` is applied at `keys`, so that no write to them waits for its other keys.
-    pub(super) fn finish_stamps_at(&mut self, id: TxnId, keys: &[Key]) {
-        let is_applied = |partition| keys.iter().any(|key| partition_id(key) == partition);
-        let outcome_of = |_, partition| if is_applied(partition) { Outcome::MaybeApplied } else { Outcome::Unfinished };
-        self.stamps.recent.finish(id, outcome_of);
-        self.release_held(id);
     }
 
     fn release_held(&mut self, rival: TxnId) {
@@ -160,4 +206,8 @@ impl<H: Hooks> CommandStore<H> {
             self.on_request(turn, reply_to.from, reply_to.ticket, request);
         }
     }
+}
+
+fn needs_quorum_of(placement: &Placement, replicas: &Replicas) -> bool {
+    placement.deciding_sets().any(|set| set.nodes == replicas.nodes)
 }

@@ -3,6 +3,7 @@
 mod notices;
 mod packed;
 mod snapshots;
+mod stamps;
 mod terse;
 
 use proptest::prelude::*;

@@ -239,6 +239,8 @@ fn samples() -> Vec<Message> {
     let at = id(20).as_timestamp();
     let route = Route::of_keys(vec![key(1), key(2)], &key(2));
     let readers: NodeSet = [NodeId(1)].into_iter().collect();
+    let stamp = stamp::Stamp { client: 5, timestamp: -6, digest: 7, sent_at: 8, flags: 1, ..Default::default() };
+    let stamps = vec![(0, stamp.on_whole(route.keys())), (2, stamp)];
     let verbs = [
         Verb::PreAccept(PreAccept {
             txn: txn(),
@@ -269,6 +271,7 @@ fn samples() -> Vec<Message> {
         Verb::RecoverAwait(RecoverAwait { ballot: ballot(), awaited: id(3), until: AwaitUntil::HasStableDeps }),
         Verb::CheckStatus(CheckStatus { ballot: ballot() }),
         Verb::CommitInvalidate(CommitInvalidate {}),
+        Verb::PreAccept(PreAccept { txn: txn(), stamps, ..Default::default() }),
     ];
     let scopes = [Scope::Full(route), Scope::Part(Participants::of_keys(vec![key(2)]))];
     let requests = verbs.into_iter().zip(scopes.into_iter().cycle());
@@ -334,5 +337,6 @@ fn replies(at: Timestamp) -> Vec<ReplyVerb> {
         ReplyVerb::RecoverNack(RecoverNack { refusal: RecoverRefusal::Rejected, promised: ballot() }),
         ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: true, slices: Vec::new() }),
         ReplyVerb::Unavailable(Unavailable { why: "clock".to_owned() }),
+        ReplyVerb::Objection(stamp::Objection::Overtaken),
     ]
 }

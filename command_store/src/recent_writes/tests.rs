@@ -1,0 +1,180 @@
+use super::*;
+use protocol::stamp::{Change, Extent, Touch};
+use protocol::{Epoch, Hlc, NodeId, TxnShape};
+
+const START: u64 = 1_000_000_000;
+const PLAIN: u8 = Stamp::UNCONDITIONAL;
+const OVERTAKEN: Result<(), Obstacle> = Err(Obstacle::Objection(Objection::Overtaken));
+const REPEATED: Result<(), Obstacle> = Err(Obstacle::Objection(Objection::Repeated));
+const TOO_OLD: Result<(), Obstacle> = Err(Obstacle::Objection(Objection::TooOld));
+
+fn id(number: u64) -> TxnId {
+    TxnId::new(Epoch(1), Hlc(number), NodeId(1), TxnShape::default())
+}
+
+fn touching(change: Change, row: u8) -> Bytes {
+    let mut touches = Vec::new();
+    Touch { change, extent: Extent::Row(&[row]), columns: 1, element: None }.put(&mut touches);
+    touches.into()
+}
+
+/// A write to row 0 of partition 0, sent so many milliseconds after the start. Each has a statement of its own.
+fn write(millis: u64, change: Change, flags: u8) -> Stamp {
+    let sent_at = START + millis * 1000;
+    let partitions = smallvec::smallvec![(0, touching(change, 0))];
+    Stamp { client: 1, timestamp: sent_at.cast_signed(), digest: millis as u32, sent_at, flags, partitions }
+}
+
+fn overwrite(millis: u64) -> Stamp {
+    write(millis, Change::Assigns, PLAIN)
+}
+
+fn admit(recent: &mut RecentWrites, number: u64, millis: u64, members: &[Stamp]) -> Result<(), Obstacle> {
+    let now = Micros(START + millis * 1000);
+    recent.evict(now);
+    recent.admit(id(number), &Vec::from_iter((0..).zip(members.iter().cloned())), |_| true, now)
+}
+
+/// The answer to `second`, once `first` has this outcome.
+fn after(first: Stamp, outcome: Outcome, second: Stamp) -> Result<(), Obstacle> {
+    let mut recent = RecentWrites::default();
+    assert_eq!(admit(&mut recent, 1, 5000, &[first]), Ok(()));
+    recent.finish(id(1), |_, _| outcome);
+    admit(&mut recent, 2, 5000, &[second])
+}
+
+fn after_applied(first: Stamp, second: Stamp) -> Result<(), Obstacle> {
+    after(first, Outcome::Applied, second)
+}
+
+#[test]
+fn a_repeat_runs_only_if_the_first_attempt_had_no_effect() {
+    let increment = || write(0, Change::Adjusts, 0);
+    assert_eq!(after_applied(increment(), increment()), REPEATED);
+    assert_eq!(after(increment(), Outcome::MaybeApplied, increment()), REPEATED);
+    assert_eq!(after(increment(), Outcome::Unfinished, increment()), Err(Obstacle::Awaits(id(1))));
+    assert_eq!(after(increment(), Outcome::NoEffect, increment()), Ok(()));
+}
+
+#[test]
+fn an_equal_timestamp_alone_is_no_repeat() {
+    assert_eq!(after_applied(overwrite(0), Stamp { digest: 7, ..overwrite(0) }), Ok(()));
+    assert_eq!(after_applied(overwrite(0), Stamp { client: 2, ..overwrite(0) }), Ok(()));
+    for flags in [Stamp::HAS_REQUEST_ID, Stamp::SYNCHRONOUS] {
+        assert_eq!(after_applied(write(0, Change::Adjusts, flags), write(0, Change::Adjusts, flags)), Ok(()));
+    }
+}
+
+#[test]
+fn overwrites_of_one_cell_run_in_the_order_of_their_timestamps() {
+    assert_eq!(after_applied(overwrite(0), overwrite(1)), Ok(()));
+    assert_eq!(after_applied(overwrite(1), overwrite(0)), OVERTAKEN);
+    assert_eq!(after(overwrite(0), Outcome::Unfinished, overwrite(1)), Err(Obstacle::Awaits(id(1))));
+    assert_eq!(after(overwrite(1), Outcome::Unfinished, overwrite(0)), Err(Obstacle::Awaits(id(1))));
+    for (partition, row) in [(0, 1), (1, 0)] {
+        let partitions = smallvec::smallvec![(partition, touching(Change::Assigns, row))];
+        assert_eq!(after_applied(overwrite(1), Stamp { partitions, ..overwrite(0) }), Ok(()));
+    }
+}
+
+#[test]
+fn increments_commute_with_each_other_but_not_with_an_overwrite() {
+    let increment = |millis| write(millis, Change::Adjusts, PLAIN);
+    assert_eq!(after_applied(increment(4000), increment(0)), Ok(()));
+    assert_eq!(after_applied(overwrite(1), increment(0)), OVERTAKEN);
+    assert_eq!(after_applied(increment(1), overwrite(0)), OVERTAKEN);
+}
+
+#[test]
+fn a_write_that_depends_on_stored_values_may_be_a_second_late() {
+    for older in [write(0, Change::Assigns, 0), write(0, Change::Unknown, PLAIN)] {
+        assert_eq!(after_applied(overwrite(1000), older.clone()), Ok(()));
+        assert_eq!(after_applied(overwrite(1001), older), OVERTAKEN);
+    }
+}
+
+#[test]
+fn close_writes_with_the_same_effect_have_no_order() {
+    let deletion = |millis| write(millis, Change::Deletes, PLAIN);
+    for (millis, answer) in [(100, Ok(())), (101, OVERTAKEN)] {
+        assert_eq!(after_applied(deletion(millis), deletion(0)), answer);
+        assert_eq!(after_applied(Stamp { digest: 0, ..overwrite(millis) }, overwrite(0)), answer);
+    }
+}
+
+#[test]
+fn a_write_is_replaced_only_by_a_close_one_that_has_certainly_made_its_changes() {
+    let older = || write(0, Change::Assigns, PLAIN | Stamp::REPLACEABLE);
+    assert_eq!(after_applied(overwrite(1000), older()), Err(Obstacle::Objection(Objection::Replaced)));
+    assert_eq!(after_applied(overwrite(1001), older()), OVERTAKEN);
+    assert_eq!(after(overwrite(1), Outcome::MaybeApplied, older()), OVERTAKEN);
+    for flags in [0, PLAIN | Stamp::HAS_REQUEST_ID] {
+        assert_eq!(after_applied(write(1, Change::Assigns, flags), older()), OVERTAKEN);
+    }
+}
+
+#[test]
+fn close_synchronous_writes_have_no_order_unless_one_is_a_further_attempt() {
+    let synchronous = |millis| write(millis, Change::Assigns, PLAIN | Stamp::SYNCHRONOUS);
+    assert_eq!(after_applied(synchronous(100), synchronous(0)), Ok(()));
+    assert_eq!(after_applied(synchronous(101), synchronous(0)), OVERTAKEN);
+
+    let mut recent = RecentWrites::default();
+    assert_eq!(admit(&mut recent, 1, 20, &[Stamp { digest: 0, ..synchronous(10) }, synchronous(20)]), Ok(()));
+    recent.finish(id(1), |_, _| Outcome::Applied);
+    assert_eq!(admit(&mut recent, 2, 30, &[synchronous(0)]), OVERTAKEN);
+}
+
+#[test]
+fn a_timestamp_of_another_clock_overtakes_nothing() {
+    let ahead = |seconds: i64| Stamp { timestamp: overwrite(0).timestamp + seconds * 1_000_000, ..overwrite(1) };
+    assert_eq!(after_applied(ahead(25), overwrite(0)), OVERTAKEN);
+    assert_eq!(after_applied(ahead(26), overwrite(0)), Ok(()));
+}
+
+#[test]
+fn a_refused_bundle_leaves_no_record() {
+    let mut recent = RecentWrites::default();
+    assert_eq!(admit(&mut recent, 1, 0, &[overwrite(0)]), Ok(()));
+    recent.finish(id(1), |_, _| Outcome::Applied);
+    let touch_bytes = recent.touch_bytes;
+    let members = [Stamp { client: 2, ..overwrite(1) }, overwrite(3), overwrite(2)];
+    assert_eq!(admit(&mut recent, 2, 5, &members), Err(Obstacle::Objection(Objection::Unfinished)));
+    assert_eq!((recent.records.len(), recent.chains.len(), recent.touch_bytes), (1, 1, touch_bytes));
+    assert_eq!(admit(&mut recent, 3, 5, &[overwrite(0)]), REPEATED);
+    assert_eq!(admit(&mut recent, 4, 5, &[overwrite(2), overwrite(3)]), Ok(()));
+}
+
+#[test]
+fn a_write_is_too_old_once_a_record_that_is_no_older_has_been_evicted() {
+    let mut recent = RecentWrites::default();
+    assert_eq!(admit(&mut recent, 1, 20, &[overwrite(10)]), Ok(()));
+    recent.finish(id(1), |_, _| Outcome::Applied);
+    assert_eq!(admit(&mut recent, 2, 30_000, &[overwrite(10)]), TOO_OLD);
+    assert_eq!(admit(&mut recent, 3, 30_000, &[overwrite(0)]), TOO_OLD);
+    assert_eq!((recent.records.len(), recent.chains.len(), recent.touch_bytes), (0, 0, 0));
+    let seemingly_sent_at = |millis| [Stamp { sent_at: overwrite(millis).sent_at, ..overwrite(0) }];
+    assert_eq!(admit(&mut recent, 5, 30_000, &seemingly_sent_at(5000)), TOO_OLD, "the age is underestimated");
+    assert_eq!(admit(&mut recent, 6, 30_000, &seemingly_sent_at(30_000)), Ok(()), "the clock was set back");
+    recent.finish(id(6), |_, _| Outcome::Applied);
+    assert_eq!(admit(&mut recent, 4, 30_000, &[overwrite(11), Stamp { client: 2, ..overwrite(0) }]), Ok(()));
+}
+
+#[test]
+fn every_old_write_is_too_old_once_the_evicted_clients_are_too_many() {
+    let mut recent = RecentWrites::default();
+    for client in 0..=CLIENTS_MAX.get() as u64 {
+        assert_eq!(admit(&mut recent, client, 20, &[Stamp { client, ..overwrite(10) }]), Ok(()));
+        recent.finish(id(client), |_, _| Outcome::Applied);
+    }
+    assert_eq!(admit(&mut recent, 1, 30_000, &[overwrite(10)]), TOO_OLD);
+    assert_eq!(admit(&mut recent, 2, 30_000, &[overwrite(21)]), Ok(()));
+}
+
+#[test]
+fn an_evicted_write_that_is_unfinished_stays_known() {
+    let mut recent = RecentWrites::default();
+    assert_eq!(admit(&mut recent, 1, 0, &[overwrite(0)]), Ok(()));
+    recent.evict(Micros(START) + RETENTION + Micros(1));
+    assert!(!recent.is_unfinished(id(1)) && recent.unrecorded.contains(&id(1)));
+}
