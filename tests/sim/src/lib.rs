@@ -53,4 +53,4 @@ pub use protocol::Mutant;
 pub use report::{Counters, SeedReport, Summary, Violation};
 pub use script::{Ruling, Script, Sent, Setting};
 pub use shrink::shrink;
-pub use world::run_seed;
+pub use world::{Driver, run_seed};

@@ -109,6 +109,8 @@ pub struct Overrides {
     pub has_programs: Option<bool>,
     /// Whether a run with a changing topology has three regions, and loses whole ones.
     pub has_regions: Option<bool>,
+    /// Whether a run with lists also has clients that resend and speculate.
+    pub has_drivers: Option<bool>,
     /// The features that a mixed run has besides those that its seed draws.
     pub features: Features,
     /// Runs this numbered variation of the seed's schedule.
@@ -171,6 +173,8 @@ pub struct Options {
     /// Whether the run has regions, unless it is mixed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_regions: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_drivers: bool,
     pub(crate) is_batched: bool,
     pub(crate) txn_count: u32,
     pub(crate) client_count: u32,
@@ -425,6 +429,7 @@ impl Options {
             has_encodings: false,
             has_programs: false,
             has_regions: false,
+            has_drivers: false,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },
             client_count: if is_long { 4 + rng.below(12) as u32 } else { 1 + rng.below(4) as u32 },
@@ -579,14 +584,6 @@ impl Options {
             1 => Token(-quarter + 5),
             2 => Token(5),
             _ => Token(quarter + 5),
-        }
-    }
-
-    /// The numbers of the keys that are read once more at the end.
-    pub(crate) fn key_numbers(&self) -> Vec<u32> {
-        match &self.language {
-            Language::ListAppend | Language::Reshape(_) => (0..8).filter(|key| self.keys >> key & 1 == 1).collect(),
-            Language::Cql(cql) => (0..cql.keys().len() as u32).collect(),
         }
     }
 

@@ -66,6 +66,8 @@ impl Counters {
             "outcome refers to its body",
             "record shared",
             "EarlyRead",
+            "drivers: Repeated",
+            "drivers: Overtaken",
         ]);
         let reads = reads.chain(["BundleSplit", "bundle applied early", "progress checked beside a blocked key"]);
         let mixed = ["store called directly", "progress checked beside faulty nodes", "restore continued"];

@@ -217,6 +217,16 @@ impl Script {
         self.world.begin_scripted(NodeId(node), reads, appends)
     }
 
+    /// Lets the script's only driver take a timestamp for a write to one cell of each of the `keys`. Returns the write.
+    pub fn draft(&mut self, driver: crate::Driver, keys: u8, change: protocol::stamp::Change) -> usize {
+        self.world.draft_scripted(driver, keys, change)
+    }
+
+    /// Starts an attempt of a drafted write at `node`, and returns its number.
+    pub fn attempt(&mut self, write: usize, node: u32) -> u32 {
+        self.world.attempt_scripted(write, NodeId(node))
+    }
+
     /// Starts an ephemeral read of one key and returns its number.
     pub fn read(&mut self, node: u32, key: u32) -> u32 {
         self.world.begin_ephemeral_read(NodeId(node), key)

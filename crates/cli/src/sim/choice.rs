@@ -48,6 +48,9 @@ pub(super) struct Choice {
     /// Give the runs with a changing topology three regions, and lose whole ones. Chosen by the seed by default.
     #[arg(long)]
     pub(super) regions: Option<bool>,
+    /// Add clients that resend and speculate as Cassandra's drivers do. Chosen by the seed by default.
+    #[arg(long)]
+    pub(super) drivers: Option<bool>,
     /// Run this variation of the seed, which omits some of its random decisions.
     #[arg(long, value_name = "N")]
     pub(super) variation: Option<u32>,
@@ -120,6 +123,7 @@ impl Choice {
             has_extremes: self.extremes,
             has_programs: self.programs,
             has_regions: self.regions,
+            has_drivers: self.drivers,
             variation: self.variation,
             ..Overrides::default()
         }
@@ -147,6 +151,7 @@ impl fmt::Display for Choice {
         self.extremes.map_or(Ok(()), |value| write!(f, " --extremes {value}"))?;
         self.programs.map_or(Ok(()), |value| write!(f, " --programs {value}"))?;
         self.regions.map_or(Ok(()), |value| write!(f, " --regions {value}"))?;
+        self.drivers.map_or(Ok(()), |value| write!(f, " --drivers {value}"))?;
         self.variation.map_or(Ok(()), |value| write!(f, " --variation {value}"))
     }
 }

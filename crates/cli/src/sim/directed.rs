@@ -52,6 +52,7 @@ fn choice(layout: LayoutName, variation: Option<u32>) -> Choice {
         workers: Some(1),
         bundles: Some(false),
         extremes: Some(false),
+        drivers: Some(false),
         variation,
         ..Choice::default()
     }

@@ -52,8 +52,8 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<(u64, Choice)>, Error> {
 fn invalid_flag(word: &str) -> String {
     format!(
         "`{word}`: write generator=NAME, layout=NAME, work=NAME, privileged=BOOL, shedding=BOOL, workers=N, \
-         counters=BOOL, holds=BOOL, bundles=BOOL, extremes=BOOL, programs=BOOL, feed=BOOL or variation=N, \
-         where BOOL is true or false"
+         counters=BOOL, holds=BOOL, bundles=BOOL, extremes=BOOL, programs=BOOL, drivers=BOOL, feed=BOOL or \
+         variation=N, where BOOL is true or false"
     )
 }
 
@@ -77,6 +77,7 @@ fn parse_line(line: &str) -> Result<(u64, Choice), String> {
             Some(("bundles", value)) => choice.bundles = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("extremes", value)) => choice.extremes = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("programs", value)) => choice.programs = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            Some(("drivers", value)) => choice.drivers = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("feed", value)) => choice.feed = value.parse().map_err(|_| invalid_flag(word))?,
             Some(("variation", value)) => choice.variation = Some(value.parse().map_err(|_| invalid_flag(word))?),
             _ => return Err(invalid_flag(word)),

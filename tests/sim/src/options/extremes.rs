@@ -66,7 +66,7 @@ impl Options {
             options.add_extremes(seed, rng);
             options.extremes.detection = if stream(seed, 780).percent(50) { Detection::Erratic } else { Detection::On };
         }
-        options
+        options.with_drivers(seed, overrides)
     }
 
     fn add_extremes(&mut self, seed: u64, rng: &mut Rng) {

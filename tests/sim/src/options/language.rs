@@ -33,3 +33,13 @@ impl Language {
         }
     }
 }
+
+impl super::Options {
+    /// The numbers of the keys that are read once more at the end.
+    pub(crate) fn key_numbers(&self) -> Vec<u32> {
+        match &self.language {
+            Language::ListAppend | Language::Reshape(_) => (0..8).filter(|key| self.keys >> key & 1 == 1).collect(),
+            Language::Cql(cql) => (0..cql.keys().len() as u32).collect(),
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! The features that only a share of the seeds has. Each has its own random stream, so the other seeds do not depend on it.
 
-use super::{Generator, Options, Overrides};
+use super::{Generator, Language, Options, Overrides};
 use crate::world::stream;
 use protocol::NodeId;
 
@@ -9,6 +9,9 @@ const WORKERS_PERCENT: u32 = 30;
 const COUNTERS_PERCENT: u32 = 40;
 /// A hold lets open transactions finish, which hides the bugs that need one fault right after another.
 const HOLDS_PERCENT: u32 = 30;
+/// Of the runs with lists. An island has few transactions, so that their recoveries meet.
+const DRIVERS_PERCENT: u32 = 40;
+const ISLAND_DRIVERS_PERCENT: u32 = 10;
 
 impl Options {
     pub(super) fn with_mix(mut self, seed: u64, overrides: &Overrides) -> Self {
@@ -22,6 +25,14 @@ impl Options {
         self.has_counters = overrides.has_counters.unwrap_or(has_counters);
         let has_outages = matches!(self.generator, Generator::Storm | Generator::Reshape | Generator::LostDisk);
         self.has_holds = has_outages && overrides.has_holds.unwrap_or(stream(seed, 92).percent(HOLDS_PERCENT));
+        self
+    }
+
+    /// Stamps need cluster version 7, and their checker needs the lists.
+    pub(super) fn with_drivers(mut self, seed: u64, overrides: &Overrides) -> Self {
+        let is_possible = !matches!(self.language, Language::Cql(_)) && self.txn_count > 0 && !self.has_old_bundles;
+        let percent = if self.has_island() { ISLAND_DRIVERS_PERCENT } else { DRIVERS_PERCENT };
+        self.has_drivers = is_possible && overrides.has_drivers.unwrap_or(stream(seed, 1060).percent(percent));
         self
     }
 

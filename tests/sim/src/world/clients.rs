@@ -5,6 +5,7 @@ use crate::workload::Begun;
 use coordinator::{CoordinatorInput, Submission};
 use protocol::bundle::{Bundle, Lease, member_id, split_id};
 use protocol::message::Delegate;
+use protocol::stamp::Stamp;
 use protocol::{Ballot, Blob, ClientOutcome, NodeId, RequestId, TxnId};
 
 /// In a run with delegates, one of this many requests has a trace.
@@ -75,6 +76,10 @@ impl World<'_> {
     }
 
     pub(super) fn begin(&mut self, node: NodeId, begun: Begun) {
+        self.begin_stamped(node, begun, None);
+    }
+
+    pub(super) fn begin_stamped(&mut self, node: NodeId, begun: Begun, stamp: Option<Box<Stamp>>) {
         let Begun { request, kind, keys, body } = begun;
         self.unnamed.add(node, request.0 as u32, kind, body.clone());
         let waiting = Waiting { node, incarnation: self.node(node).incarnation, since: self.time };
@@ -85,9 +90,9 @@ impl World<'_> {
         let input = match std::mem::take(&mut self.is_next_near) {
             true => {
                 self.unnamed.allow_near_read();
-                CoordinatorInput::BeginNear(request, Submission { kind, keys, body, is_traced, stamp: None })
+                CoordinatorInput::BeginNear(request, Submission { kind, keys, body, is_traced, stamp })
             }
-            false => CoordinatorInput::Begin { request, kind, keys, body, is_traced, stamp: None },
+            false => CoordinatorInput::Begin { request, kind, keys, body, is_traced, stamp },
         };
         self.give_coordinator(node, input);
     }
@@ -172,5 +177,6 @@ impl World<'_> {
             self.after(pause, Event::Client(client, generation));
         }
         self.notify_programs(request.0 as u32);
+        self.notify_drivers(request.0 as u32, outcome);
     }
 }

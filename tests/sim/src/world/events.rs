@@ -1,6 +1,6 @@
 //! The events of the simulation, and their order.
 
-use super::{agents, backup, capture, checks, clocks, feed, gc, programs, tables};
+use super::{agents, backup, capture, checks, clocks, drivers, feed, gc, programs, tables};
 use protocol::message::Message;
 use protocol::{NodeId, StoreId, TxnId};
 
@@ -25,6 +25,7 @@ pub(super) enum Event {
     Loaded(NodeId, u32, StoreId, TxnId),
     RowsRead(NodeId, u32, StoreId, Box<row_store::Job>),
     Client(u32, u32),
+    Driver(drivers::DriverEvent),
     Crash(NodeId, bool),
     Restart(NodeId),
     List,

@@ -1,6 +1,7 @@
 //! Injects the planned faults of nodes, journals, clocks and links.
 
 use super::clocks::ClockEvent;
+use super::drivers::DriverEvent;
 use super::{Event, World};
 use crate::faults::{Fault, FaultClass, Planned, Tail};
 use crate::links::LinkFault;
@@ -145,6 +146,7 @@ impl World<'_> {
             | Event::Synced(node, ..)
             | Event::Loaded(node, ..) => Some(*node),
             Event::Check(super::checks::CheckEvent::Resume(node, _)) => Some(*node),
+            Event::Driver(DriverEvent::Arrive(node, _)) => Some(*node),
             Event::Tables(event) => event.node(),
             Event::Capture(event) => event.node(),
             _ => None,
@@ -158,7 +160,7 @@ impl World<'_> {
             return None;
         }
         let idle = &self.options.extremes.idle;
-        if matches!(event, Event::Client(..) | Event::List | Event::Change)
+        if matches!(event, Event::Client(..) | Event::Driver(DriverEvent::Write(_)) | Event::List | Event::Change)
             && idle.contains(&(self.fault_time() / TICK))
         {
             return Some(self.time + idle.end * TICK - self.fault_time());

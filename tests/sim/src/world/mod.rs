@@ -10,6 +10,7 @@ mod clients;
 mod clocks;
 mod detectors;
 mod distances;
+mod drivers;
 mod encodings;
 mod events;
 mod faults;
@@ -36,6 +37,7 @@ mod turns;
 mod unnamed;
 mod workers;
 
+pub use drivers::Driver;
 pub(crate) use heal::Away;
 pub(crate) use rebuild::RebuildProcess;
 pub(crate) use tables::ints;
@@ -115,6 +117,7 @@ pub(crate) struct World<'a> {
     pub(crate) tables: Option<Box<crate::hardened::Tables>>,
     mixed: tables::Mixed,
     programs: programs::Programs,
+    drivers: drivers::Drivers,
     checks: checks::Checks,
     clocks: clocks::Clocks,
     pub(crate) detectors: detectors::Detectors,
@@ -197,6 +200,7 @@ impl<'a> World<'a> {
             tables: None,
             mixed: tables::Mixed::new(seed, &options),
             programs: programs::Programs::new(seed),
+            drivers: drivers::Drivers::new(seed),
             checks: checks::Checks::new(seed),
             clocks: clocks::Clocks::new(seed),
             detectors: detectors::Detectors::new(seed, &options),
@@ -259,6 +263,7 @@ impl<'a> World<'a> {
             self.plan_listings();
         }
         self.plan_storm();
+        self.plan_drivers();
     }
 
     pub(crate) fn node(&mut self, id: NodeId) -> &mut SimNode {
@@ -399,6 +404,7 @@ impl<'a> World<'a> {
             judge(&end, &mut self.ghost, &mut self.counters);
         }
         self.judge_programs();
+        self.judge_drivers();
         self.check_final_gc();
         check_restart_equivalence(&self.options, &self.nodes, &mut self.ghost);
         check_aged_rows(&self.options, &self.nodes, &mut self.ghost);
@@ -483,6 +489,7 @@ impl<'a> World<'a> {
                 }
             }
             Event::Client(client, generation) => self.client(client, generation),
+            Event::Driver(event) => self.on_driver_event(event),
             Event::Crash(node, is_permanent) => self.crash(node, is_permanent),
             Event::Restart(node) => {
                 if !self.node(node).is_up && !self.is_kept_down(node) {

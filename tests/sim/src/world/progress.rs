@@ -61,6 +61,7 @@ impl Probe {
 fn is_planned(event: &Event) -> bool {
     use Event::{Change, Client, Crash, Fault, List, Restart, Settle};
     matches!(event, Fault(_) | Crash(..) | Restart(_) | Client(..) | Change | List | Settle(_))
+        || matches!(event, Event::Driver(super::drivers::DriverEvent::Write(_)))
         || matches!(event, Event::Feed(event) if event.is_planned())
         || matches!(event, Event::Programs(event) if event.is_planned())
         || matches!(event, Event::Tables(event) if event.is_planned())

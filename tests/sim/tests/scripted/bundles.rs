@@ -70,12 +70,12 @@ pub(crate) fn bundle_of_reads_defers_only_the_key_that_its_reader_has_missed() {
 }
 
 /// Keys 0 and 1 are on the nodes 1 to 3, and keys 2 and 3 on the nodes 3 to 5.
-fn two_shards() -> Setting {
+pub(super) fn two_shards() -> Setting {
     Setting { layout: Layout::FiveOverlapping, has_bundles: true, is_evicted: false, ..setting() }
 }
 
 /// Leaves an append to the keys 0 and 2 undecided, and the second shard without a majority. Returns that append.
-fn block_key_0(script: &mut Script) -> u32 {
+pub(super) fn block_key_0(script: &mut Script) -> u32 {
     rule(script, |m| drop_if(m.to == 2 && m.is(&["PreAcceptOk"])));
     let blocker = script.begin(2, 0, 0b101);
     script.run_for(10);

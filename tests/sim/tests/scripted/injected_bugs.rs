@@ -3,12 +3,17 @@
 use crate::scripted::kit::INJECTED;
 use crate::scripted::snapshots::*;
 use crate::scripted::{bundles::*, clocks::*, feed::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
-use crate::scripted::{delegation::*, distances::*, early_reads::*, shared_records::*};
+use crate::scripted::{delegation::*, distances::*, early_reads::*, resends::*, shared_records::*};
 use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 75] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 80] = [
+    (attempt_from_a_frozen_node_does_not_undo_a_newer_write, Mutant::AppliedRivalIgnored),
+    (resent_transfer_is_applied_once, Mutant::AppliedRivalIgnored),
+    (resent_transfer_is_applied_once, Mutant::UnfinishedRivalIgnored),
+    (restarted_replicas_refuse_an_attempt_from_before, Mutant::RestartKeepsRivals),
+    (restarted_replica_holds_a_newer_write_for_an_unfinished_one, Mutant::UnfinishedRivalIgnored),
     (late_bundle_has_no_effect_after_the_withdrawal, Mutant::WithdrawalClosesNothing),
     (replica_that_missed_the_bundle_does_not_end_the_search, Mutant::WithdrawsFromOneReplica),
     (copies_of_a_request_run_once, Mutant::DelegateRunsCopies),

@@ -18,6 +18,7 @@ mod lost_disk;
 mod progress;
 mod reads;
 mod recovery;
+mod resends;
 mod shared_records;
 mod snapshots;
 mod votes;

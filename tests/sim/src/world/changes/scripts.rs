@@ -12,6 +12,7 @@ mod leases;
 mod rebuilds;
 mod regions;
 mod rejoin;
+mod resends;
 mod scaling;
 mod snapshots;
 mod stalled;
