@@ -242,7 +242,19 @@ impl Connection {
         options: &RequestOptions,
         page: Page<'_>,
     ) -> Result<Response, Error> {
-        let envelope = request::execute(self.handle.version, statement, binds, options, page)?;
+        self.execute_at(statement, binds, options, page, None).await
+    }
+
+    /// Like [`Connection::execute_page`], with a default timestamp in microseconds.
+    pub(crate) async fn execute_at(
+        &self,
+        statement: &Prepared,
+        binds: Binds<'_>,
+        options: &RequestOptions,
+        page: Page<'_>,
+        timestamp: Option<i64>,
+    ) -> Result<Response, Error> {
+        let envelope = request::execute(self.handle.version, statement, binds, options, page, timestamp)?;
         let answer = self.round_trip(envelope, options.timeout).await?;
         response::decode(&answer, self.handle.version, Some(&statement.columns))
     }

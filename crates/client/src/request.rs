@@ -20,6 +20,7 @@ mod parameter {
     pub(super) const SKIP_METADATA: u8 = 0x02;
     pub(super) const PAGE_SIZE: u8 = 0x04;
     pub(super) const PAGING_STATE: u8 = 0x08;
+    pub(super) const TIMESTAMP: u8 = 0x20;
     pub(super) const NAMES: u8 = 0x40;
     pub(super) const NOW_IN_SECONDS: i32 = 0x100;
 }
@@ -121,7 +122,7 @@ pub(crate) fn query_at(
 ) -> Result<Vec<u8>, Error> {
     let mut out = begin_with_payload(version, opcode::QUERY, &options.payload)?;
     wire::put_bytes(&mut out, text.as_bytes())?;
-    put_parameters(&mut out, version, binds, false, options, page, now)?;
+    put_parameters(&mut out, version, binds, false, options, page, Times { now, timestamp: None })?;
     finished(out)
 }
 
@@ -147,6 +148,7 @@ pub(crate) fn execute(
     binds: Binds<'_>,
     options: &RequestOptions,
     page: Page<'_>,
+    timestamp: Option<i64>,
 ) -> Result<Vec<u8>, Error> {
     let mut out = begin_with_payload(version, opcode::EXECUTE, &options.payload)?;
     wire::put_short_bytes(&mut out, &statement.id)?;
@@ -154,7 +156,7 @@ pub(crate) fn execute(
         wire::put_short_bytes(&mut out, &statement.result_metadata_id)?;
     }
     let skip_metadata = version == Version::V5 && !statement.columns.is_empty();
-    put_parameters(&mut out, version, binds, skip_metadata, options, page, None)?;
+    put_parameters(&mut out, version, binds, skip_metadata, options, page, Times { now: None, timestamp })?;
     finished(out)
 }
 
@@ -167,6 +169,14 @@ fn begin_with_payload(version: Version, opcode: u8, payload: &Payload) -> Result
     Ok(out)
 }
 
+/// The times that a request may carry.
+struct Times {
+    /// `now_in_seconds`
+    now: Option<u32>,
+    /// The default timestamp, in microseconds.
+    timestamp: Option<i64>,
+}
+
 fn put_parameters(
     out: &mut Vec<u8>,
     version: Version,
@@ -174,7 +184,7 @@ fn put_parameters(
     skip_metadata: bool,
     options: &RequestOptions,
     page: Page<'_>,
-    now: Option<u32>,
+    Times { now, timestamp }: Times,
 ) -> Result<(), Error> {
     let now = now.filter(|_| version == Version::V5);
     out.extend_from_slice(&(options.consistency as u16).to_be_bytes());
@@ -182,6 +192,7 @@ fn put_parameters(
         | if skip_metadata { parameter::SKIP_METADATA } else { 0 }
         | if page.size.is_some() { parameter::PAGE_SIZE } else { 0 }
         | if page.state.is_some() { parameter::PAGING_STATE } else { 0 }
+        | if timestamp.is_some() { parameter::TIMESTAMP } else { 0 }
         | if binds.is_named() { parameter::NAMES } else { 0 };
     match version {
         Version::V4 => out.push(flags),
@@ -198,6 +209,9 @@ fn put_parameters(
     }
     if let Some(state) = page.state {
         wire::put_bytes(out, state)?;
+    }
+    if let Some(timestamp) = timestamp {
+        out.extend_from_slice(&timestamp.to_be_bytes());
     }
     if let Some(now) = now {
         out.extend_from_slice(&now.to_be_bytes());
@@ -231,13 +245,13 @@ mod tests {
     fn a_v5_execute_carries_the_metadata_id_and_wide_flags() {
         let mut statement = Prepared::for_test(vec![1, 2], vec![9]);
         let options = RequestOptions { payload: Payload::trace(), ..RequestOptions::default() };
-        let raw = execute(Version::V5, &statement, Binds::Values(&[]), &options, Page::default()).expect("short");
+        let raw = execute(Version::V5, &statement, Binds::Values(&[]), &options, Page::default(), None).expect("short");
         assert_eq!((raw[0], raw[1], raw[4]), (5, flag::PAYLOAD, opcode::EXECUTE));
         let tail = |flags| [0, 2, 1, 2, 0, 1, 9, 0, 4, 0, 0, 0, flags];
         assert!(raw.ends_with(&tail(0)), "the request must ask for metadata while the columns are unknown");
         let (keyspace, table, name) = ("k".into(), "t".into(), "c".into());
         statement.columns = vec![Column { keyspace, table, name, kind: ColumnType::Int }].into();
-        let raw = execute(Version::V5, &statement, Binds::Values(&[]), &options, Page::default()).expect("short");
+        let raw = execute(Version::V5, &statement, Binds::Values(&[]), &options, Page::default(), None).expect("short");
         assert!(raw.ends_with(&tail(parameter::SKIP_METADATA)));
     }
 

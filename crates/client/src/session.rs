@@ -1,7 +1,7 @@
 //! A cluster client with token-aware routing and a cache of prepared statements.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use tokio::task::JoinSet;
@@ -49,6 +49,8 @@ pub struct Session {
     inner: Arc<Inner>,
     /// How many of a key's replicas take turns as its coordinator.
     coordinators: usize,
+    /// The last timestamp, if requests have one.
+    last_timestamp: Option<Arc<AtomicI64>>,
 }
 
 #[derive(Debug)]
@@ -130,7 +132,7 @@ impl Session {
         let ring = Ring::new(tokens.into_iter().enumerate().filter(|_| is_complete));
         let (next, statements) = (AtomicUsize::new(0), Mutex::default());
         let inner = Inner { slots, contact_count, ring, next, statements, hardened };
-        Ok(Self { inner: Arc::new(inner), coordinators: 1 })
+        Ok(Self { inner: Arc::new(inner), coordinators: 1, last_timestamp: None })
     }
 
     /// Sends the requests for a key to its first `replicas` nodes on the ring in turns, instead of always to the first.
@@ -138,6 +140,19 @@ impl Session {
     #[must_use]
     pub fn with_any_replica(self, replicas: usize) -> Self {
         Self { coordinators: replicas.max(1), ..self }
+    }
+
+    /// Attaches a rising timestamp to each execution of a prepared statement, as Cassandra's drivers do.
+    #[must_use]
+    pub fn with_timestamps(self) -> Self {
+        Self { last_timestamp: Some(Arc::default()), ..self }
+    }
+
+    fn next_timestamp(&self) -> Option<i64> {
+        let last = self.last_timestamp.as_ref()?;
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64;
+        last.fetch_max(now - 1, Ordering::Relaxed);
+        Some(last.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Runs a statement, with values for its `?` markers.
@@ -227,7 +242,7 @@ impl Session {
         loop {
             let connection =
                 second.clone().filter(Connection::is_live).map_or_else(|| self.connection_at(owner), Ok)?;
-            let outcome = execute_on(&connection, statement, values, options, page).await;
+            let outcome = execute_on(&connection, statement, values, options, page, self.next_timestamp()).await;
             if let (Some(owner), Err(Error::Timeout { .. })) = (owner, &outcome) {
                 self.inner.slots[owner].record_timeout();
             }
@@ -353,15 +368,16 @@ async fn execute_on(
     values: &[Value],
     options: &RequestOptions,
     page: Page<'_>,
+    timestamp: Option<i64>,
 ) -> Result<Response, Error> {
     let prepared = statement.current();
-    let mut outcome = connection.execute_page(&prepared, checked(&prepared, values)?, options, page).await;
+    let mut outcome = connection.execute_at(&prepared, checked(&prepared, values)?, options, page, timestamp).await;
     // Unprepared guarantees that the statement did not run, so resending it is safe.
     if is_unprepared(&outcome) {
         let renewed = connection.prepare(&statement.inner.text).await.map_err(into_definite_failure)?;
         let renewed = Arc::new(renewed);
         statement.replace(renewed.clone());
-        outcome = connection.execute_page(&renewed, checked(&renewed, values)?, options, page).await;
+        outcome = connection.execute_at(&renewed, checked(&renewed, values)?, options, page, timestamp).await;
     }
     if let Ok(response) = &outcome {
         statement.update_metadata(response);

@@ -29,6 +29,9 @@ pub struct ClusterArgs {
     /// Send each request to any of its key's --rf replicas, as the Java driver does, and not always to the first.
     #[arg(long)]
     pub any_replica: bool,
+    /// Attach a timestamp to each request, as Cassandra's drivers do. The replicas then check each write against the others.
+    #[arg(long)]
+    pub timestamps: bool,
     /// Version of the native protocol.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(4..=5))]
     pub protocol: u8,
@@ -74,6 +77,7 @@ impl ClusterArgs {
             client::Error::Auth { .. } => Error::Login(error),
             _ => Error::Connect(error),
         })?;
+        let session = if self.timestamps { session.with_timestamps() } else { session };
         Ok(if self.any_replica { session.with_any_replica(self.rf.into()) } else { session })
     }
 }
