@@ -29,7 +29,7 @@ struct Held {
 
 #[derive(Default)]
 pub(super) struct Stamps {
-    recent: RecentWrites,
+    pub(super) recent: RecentWrites,
     held: BTreeMap<TxnId, Held>,
     /// Whether some held request awaits nothing.
     pub(super) has_released: bool,

@@ -184,7 +184,8 @@ impl PreAccepting {
             let deps = self.oks.iter().map(|(_, ok)| &ok.deps);
             env.slow_keys.contended.observe(env.now.mono, subject.txn_id, deps, env.laggards.distances());
         }
-        if reached == Reached::Failed {
+        // A quorum of votes outweighs an unfinished rival, which the voters hold back. It does not outweigh an applied one.
+        if reached == Reached::Failed || (reached != Reached::Fast && self.objection > Some(Objection::Unfinished)) {
             return self.abort(subject, env);
         }
         invariant!(!self.oks.is_empty() || env.hooks.has_mutant(), "no path is chosen without a vote");

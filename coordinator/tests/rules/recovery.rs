@@ -31,6 +31,7 @@ fn ok(status: Status, accepted: Ballot, execute_at: Timestamp, latest: LatestAt)
         no_wait: Vec::new(),
         coordinator_rejects: Deps::NONE,
         outcome: None,
+        is_stamped: false,
     }
 }
 

@@ -45,6 +45,9 @@ pub struct RecoverOk {
     pub coordinator_rejects: Deps,
     /// The outcome, if applied here.
     pub outcome: Option<Arc<Outcome>>,
+    /// Whether the replica has admitted [stamps](crate::stamp) of the transaction. It needs cluster version 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stamped: bool,
 }
 
 numbered! {
