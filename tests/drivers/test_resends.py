@@ -63,7 +63,7 @@ class Writes:
             self.errors.append(error)
             time.sleep(0.05)
             error = self.client.execute(inline(text, *values), speculate=speculate, timeout_s=timeout_s)
-            timeout_s *= 1.3
+            timeout_s = min(1.3 * timeout_s, TIMEOUT_S / 10)
         return is_first
 
     def overwrite(self, variant: int, speculate: bool) -> None:

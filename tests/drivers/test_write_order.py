@@ -14,6 +14,7 @@ from nodes import TIMEOUT_S, wait_until
 from remote import DriverTest, in_threads, inline, main
 
 IN_FLIGHT_MAX = 64
+OVERLOADED = "transactions on the same keys wait"
 SET = "UPDATE cells SET v = ? WHERE id = ?"
 CREDIT = "UPDATE cells SET v += ? WHERE id = ?"
 ADD = f"{CREDIT} IF EXISTS"
@@ -47,6 +48,15 @@ class Loads(DriverTest):
             futures.append(self.client.send(*request))
         return [future.result(TIMEOUT_S) for future in futures]
 
+    def load_all(self, requests: list[tuple[str, *tuple[int, ...]]]) -> None:
+        """Repeats only what gets Overloaded, as the writes to one partition do on a slow host."""
+        while requests:
+            results = self.load(requests)
+            self.assert_no_errors(error for error in results if OVERLOADED not in error)
+            refused = [request for request, error in zip(requests, results, strict=True) if error]
+            self.assertLess(len(refused), len(requests), results[0])
+            requests = refused
+
     def in_turn(self, work: Callable[[int, int], str], threads: int = 16, steps: int = 10) -> list[str]:
         """Each thread calls `work` with its own number and that of each step."""
         results = in_threads(lambda thread: [work(thread, step) for step in range(steps)], range(threads))
@@ -54,7 +64,7 @@ class Loads(DriverTest):
 
     def test_an_asynchronous_load_into_one_partition(self) -> None:
         insert = "INSERT INTO wide (p, c, v) VALUES (0, ?, 1)"
-        self.assert_no_errors(self.load((insert, -c) for c in range(1, 101)))
+        self.load_all([(insert, -c) for c in range(1, 101)])
         requests: list[tuple[str, *tuple[int, ...]]] = []
         for n in range(1, 51):
             requests += [
@@ -65,7 +75,7 @@ class Loads(DriverTest):
                 ("UPDATE wide SET m += {?: ?} WHERE p = 0 AND c = 0", 50 + n, 50 + n),
                 ("DELETE FROM wide WHERE p = 0 AND c >= ? AND c < ?", -2 * n, -2 * n + 2),
             ]
-        self.assert_no_errors(self.load(requests))
+        self.load_all(requests)
         rows = list(self.reader.execute("SELECT c, s, m FROM wide WHERE p = 0"))
         self.assertEqual([row.c for row in rows], list(range(151)))
         self.assertEqual(list(rows[0].s), list(range(1, 51)))
@@ -102,7 +112,7 @@ class Loads(DriverTest):
         for table in ("viewed", "coded"):
             with self.subTest(table):
                 insert = f"INSERT INTO {table} (p, c, v, n) VALUES (0, ?, ?, 0)"
-                self.assert_no_errors(self.load((insert, c, c) for c in range(48)))
+                self.load_all([(insert, c, c) for c in range(48)])
 
                 def change(thread: int, step: int, table: str = table) -> str:
                     own = f"UPDATE {table} SET v = ? WHERE p = 0 AND c = ?"
