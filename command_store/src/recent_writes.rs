@@ -17,7 +17,7 @@ mod rivalry;
 #[cfg(test)]
 mod tests;
 
-use protocol::stamp::{Objection, Stamp, Touches};
+use protocol::stamp::{Change, Objection, Stamp, Touch, Touches};
 use protocol::{Bytes, Micros, Size, TxnId, invariant};
 use rivalry::{Rivalry, Written};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -37,6 +37,9 @@ const CLIENTS_MAX: Size = Size::new("clients with evicted writes", 4096, 1);
 
 /// How much earlier than the write itself another attempt of it can have been sent, as far as a store looks.
 const SPECULATION_MAX: i64 = 2_000_000;
+
+/// A write that takes this many microseconds longer to arrive than an equal one counts as a stale attempt of that.
+const ATTEMPT_DELAY_MAX: u64 = 1_000_000;
 
 /// What has become of a recorded write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,6 +64,8 @@ struct Record {
     previous: u64,
     /// In cluster time.
     voted_at: Micros,
+    /// A cluster time at which it was certainly not acknowledged yet.
+    began_at: Micros,
     touches: Bytes,
     digest: u32,
     flags: u8,
@@ -129,11 +134,11 @@ impl RecentWrites {
         let start = self.end();
         for (member, stamp) in stamps {
             for (partition, touches) in stamp.partitions.iter().filter(|(partition, _)| owns(*partition)) {
-                if let Err(obstacle) = self.judge(stamp, *partition, touches, start) {
+                if let Err(obstacle) = self.judge(stamp, *partition, touches, start, now) {
                     self.take_back(start);
                     return Err(obstacle);
                 }
-                self.push(*member, stamp, *partition, touches, now);
+                self.push((id, *member), stamp, *partition, touches, now);
             }
         }
         if self.end() > start {
@@ -179,12 +184,14 @@ impl RecentWrites {
     }
 
     /// Checks one partition of a write. The records from the number `own` on are of earlier members of its bundle.
-    fn judge(&self, stamp: &Stamp, partition: u64, touches: &[u8], own: u64) -> Result<(), Obstacle> {
+    fn judge(&self, stamp: &Stamp, partition: u64, touches: &[u8], own: u64, now: Micros) -> Result<(), Obstacle> {
         if self.may_have_evicted_rival(stamp) {
             return Err(Obstacle::Objection(Objection::TooOld));
         }
         let Some(chain) = self.chains.get(&(stamp.client, partition)) else { return Ok(()) };
-        let write = Written { timestamp: stamp.timestamp, digest: stamp.digest, flags: stamp.flags };
+        if self.is_late_attempt(chain, stamp, touches, now) {
+            return Err(Obstacle::Objection(Objection::Repeated));
+        }
         let mut decoded = None;
         let mut unfinished = chain.unfinished;
         let mut awaited = None;
@@ -201,6 +208,9 @@ impl RecentWrites {
             if is_in_order || record.outcome == Outcome::NoEffect || is_of_another_clock(stamp, record) {
                 continue;
             }
+            let is_concurrent = Micros(stamp.sent_by) <= record.began_at;
+            let flags = if is_concurrent { stamp.flags } else { stamp.flags & !Stamp::REPLACEABLE };
+            let write = Written { timestamp: stamp.timestamp, digest: stamp.digest, flags };
             let touches = decoded.get_or_insert_with(|| Touches::of(touches));
             let Some(rivalry) = rivalry::between((write, touches), (record.written(), &record.touches)) else {
                 continue;
@@ -253,6 +263,28 @@ impl RecentWrites {
         }
     }
 
+    /// Whether the write is a speculative attempt with a timestamp of its own, and another attempt was applied long ago.
+    /// Its caller has had that result, so it could undo what any client has written since.
+    fn is_late_attempt(&self, chain: &Chain, stamp: &Stamp, touches: &[u8], now: Micros) -> bool {
+        let is_idempotent = || {
+            stamp.flags & (Stamp::UNCONDITIONAL | Stamp::HAS_REQUEST_ID) == Stamp::UNCONDITIONAL
+                && Touch::all(touches).all(|touch| !matches!(touch.change, Change::Adjusts | Change::Unknown))
+        };
+        // This only saves the search. The delay below compares two attempts, so a wrong clock does not enter it.
+        if (now - Micros(stamp.sent_at)).0 < ATTEMPT_DELAY_MAX / 2 || !is_idempotent() {
+            return false;
+        }
+        let since = stamp.timestamp.saturating_sub(SPECULATION_MAX);
+        let mut recent = self.walk(chain).take_while(|(_, record)| record.newest >= since);
+        recent.any(|(_, record)| {
+            let gap = stamp.timestamp.abs_diff(record.timestamp);
+            record.digest == stamp.digest
+                && matches!(record.outcome, Outcome::Applied | Outcome::MaybeApplied)
+                && gap <= SPECULATION_MAX.unsigned_abs()
+                && (now - record.voted_at).0 > gap + ATTEMPT_DELAY_MAX
+        })
+    }
+
     /// Whether the client has lately sent the same statement under another timestamp. Its caller may have that result.
     fn has_other_attempt(&self, chain: &Chain, stamp: &Stamp) -> bool {
         let since = stamp.timestamp.saturating_sub(SPECULATION_MAX);
@@ -260,7 +292,7 @@ impl RecentWrites {
         recent.any(|(_, record)| record.digest == stamp.digest && record.outcome != Outcome::NoEffect)
     }
 
-    fn push(&mut self, member: u8, stamp: &Stamp, partition: u64, touches: &Bytes, now: Micros) {
+    fn push(&mut self, (id, member): (TxnId, u8), stamp: &Stamp, partition: u64, touches: &Bytes, now: Micros) {
         let number = self.end();
         let chain = self.chains.entry((stamp.client, partition)).or_insert(Chain { last: number, unfinished: 0 });
         let previous = std::mem::replace(&mut chain.last, number);
@@ -274,6 +306,8 @@ impl RecentWrites {
             newest: newest.max(stamp.timestamp),
             previous,
             voted_at: now,
+            // After a restart, ids are ahead of the time.
+            began_at: now.min(Micros(id.hlc().0)),
             touches: touches.clone(),
             digest: stamp.digest,
             flags: stamp.flags,

@@ -70,14 +70,13 @@ fn of_overlap((older, old): (Written, &Touch<'_>), (newer, new): (Written, &Touc
     if !older.has(Stamp::UNCONDITIONAL) || is_dependent || is_vague {
         return (gap > DEPENDENT_WITHIN).then_some(Rivalry::Overwrites);
     }
+    let is_certain = newer.has(Stamp::UNCONDITIONAL) && !newer.has(Stamp::HAS_REQUEST_ID);
     let have_same_effect =
         older.digest == newer.digest || (old.change, new.change) == (Change::Deletes, Change::Deletes);
-    if have_same_effect && gap <= UNORDERED_WITHIN {
-        return None;
-    }
-    let is_certain = newer.has(Stamp::UNCONDITIONAL) && !newer.has(Stamp::HAS_REQUEST_ID);
     if older.has(Stamp::REPLACEABLE) && is_certain && gap <= DEPENDENT_WITHIN && new.replaces(old) {
         Some(Rivalry::Replaces)
+    } else if have_same_effect && gap <= UNORDERED_WITHIN {
+        None
     } else if older.has(Stamp::SYNCHRONOUS) && gap <= UNORDERED_WITHIN {
         Some(Rivalry::Concurrent)
     } else {

@@ -1,5 +1,5 @@
 use super::*;
-use protocol::stamp::{Change, Extent, Touch};
+use protocol::stamp::Extent;
 use protocol::{Epoch, Hlc, NodeId, TxnShape};
 
 const START: u64 = 1_000_000_000;
@@ -22,7 +22,7 @@ fn touching(change: Change, row: u8) -> Bytes {
 fn write(millis: u64, change: Change, flags: u8) -> Stamp {
     let sent_at = START + millis * 1000;
     let partitions = smallvec::smallvec![(0, touching(change, 0))];
-    Stamp { client: 1, timestamp: sent_at.cast_signed(), digest: millis as u32, sent_at, flags, partitions }
+    Stamp { client: 1, timestamp: sent_at.cast_signed(), digest: millis as u32, sent_at, sent_by: 0, flags, partitions }
 }
 
 fn overwrite(millis: u64) -> Stamp {
@@ -110,6 +110,26 @@ fn a_write_is_replaced_only_by_a_close_one_that_has_certainly_made_its_changes()
     assert_eq!(after(overwrite(1), Outcome::MaybeApplied, older()), OVERTAKEN);
     for flags in [0, PLAIN | Stamp::HAS_REQUEST_ID] {
         assert_eq!(after_applied(write(1, Change::Assigns, flags), older()), OVERTAKEN);
+    }
+}
+
+#[test]
+fn a_write_that_may_have_been_sent_after_the_newer_one_began_is_not_replaced() {
+    let older = |sent_by| Stamp { sent_by, ..write(0, Change::Assigns, PLAIN | Stamp::REPLACEABLE) };
+    let began_at = id(1).hlc().0;
+    assert_eq!(after_applied(overwrite(1), older(began_at)), Err(Obstacle::Objection(Objection::Replaced)));
+    assert_eq!(after_applied(overwrite(1), older(began_at + 1)), OVERTAKEN);
+}
+
+#[test]
+fn a_speculative_attempt_does_not_run_long_after_another() {
+    for (applied, late) in [(0, 50), (50, 0)] {
+        let mut recent = RecentWrites::default();
+        let attempt = |millis, change| [Stamp { digest: 7, ..write(millis, change, PLAIN) }];
+        assert_eq!(admit(&mut recent, 1, 50, &attempt(applied, Change::Assigns)), Ok(()));
+        recent.finish(id(1), |_, _| Outcome::Applied);
+        assert_eq!(admit(&mut recent, 2, 1200, &attempt(late, Change::Assigns)), REPEATED);
+        assert_eq!(admit(&mut recent, 3, 1200, &attempt(1200, Change::Assigns)), Ok(()), "a new write of that value");
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Stamp {
     pub digest: u32,
     /// The cluster time in microseconds at which the client sent the write, as its [`DriverClock`] estimates it.
     pub sent_at: u64,
+    /// A cluster time by which the client had sent the write. Zero if its timestamps alone prove the order of its writes.
+    pub sent_by: u64,
     /// The constants of this type that apply.
     pub flags: u8,
     /// For each written partition, its [`partition_id`] and its encoded [`Touch`]es. Sorted by id.
@@ -39,8 +41,8 @@ impl Stamp {
     pub const UNCONDITIONAL: u8 = 1;
     /// The write has a request id. A repeat is harmless, and may make no change.
     pub const HAS_REQUEST_ID: u8 = 2;
-    /// The write may be acknowledged without running if a newer one has replaced all that it writes. That needs a
-    /// client with an id of its own: two hosts behind one address have two clocks, so their timestamps prove no order.
+    /// The write may be acknowledged without running, if a newer one that began after `sent_by` has replaced all that it
+    /// writes. It then counts as executed just before that one, which agrees with real time.
     pub const REPLACEABLE: u8 = 4;
     /// The driver takes a new timestamp for each attempt, and a caller waits for each write. Its equal timestamps are
     /// therefore no repeats, and its writes that are in flight together have no order.
@@ -94,8 +96,8 @@ impl fmt::Display for Objection {
                  a write before you send the next one to its row"
             }
             Self::Repeated => {
-                "a write of this client with the same timestamp, statement and values has been applied, so this \
-                 attempt was not; if the driver has resent the write, it took effect once"
+                "this client has sent the same write twice, and the other attempt has been applied, so this one was not; \
+                 if they were two operations, repeat one"
             }
         })
     }

@@ -16,7 +16,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 pub(super) struct Stamper {
     /// Equal on all connections of one client, to any node.
     client: u64,
-    flags: u8,
+    has_id: bool,
+    is_gocql: bool,
     clock: Cell<DriverClock>,
 }
 
@@ -30,12 +31,9 @@ impl Stamper {
             Some(id) => xxh3_64(id.as_bytes()),
             None => xxh3_64(address.to_canonical().to_string().as_bytes()),
         };
-        let mut flags = if id.is_some() { Stamp::REPLACEABLE } else { 0 };
         // gocql's name is empty in a program that lists no modules in its build information, such as a test.
-        if option("DRIVER_NAME").is_some_and(|name| name.is_empty() || name.to_ascii_lowercase().contains("gocql")) {
-            flags |= Stamp::SYNCHRONOUS;
-        }
-        Self { client, flags, clock: Cell::new(DriverClock::new(now)) }
+        let is_gocql = option("DRIVER_NAME").is_some_and(|name| name.is_empty() || name.contains("gocql"));
+        Self { client, has_id: id.is_some(), is_gocql, clock: Cell::new(DriverClock::new(now)) }
     }
 }
 
@@ -55,18 +53,30 @@ impl Session {
             return None;
         }
         let mut clock = stamper.clock.get();
-        // In this order, a pause between the two readings makes the write seem older, which is safe.
         let cluster_time = backend.cluster_time();
-        let sent_at = cluster_time - clock.age(Micros(backend.now_us()), timestamp);
+        let now = Micros(backend.now_us());
+        // The cluster time was read first, so a pause in between makes the write seem older.
+        let sent_at = cluster_time - clock.age(now, timestamp);
+        let least_age = clock.least_age(now, timestamp);
         stamper.clock.set(clock);
-        let flags =
-            if has_request_id { (stamper.flags & !Stamp::REPLACEABLE) | Stamp::HAS_REQUEST_ID } else { stamper.flags };
+        // Hosts behind one address have different clocks, so only an id lets timestamps prove an order. A timestamp shows
+        // a delay only if it cannot have fallen: gocql's can, and a client that waits for each write needs no such proof.
+        let sent_by = if stamper.has_id {
+            Micros(0)
+        } else if stamper.is_gocql || self.outbox.in_flight() == 0 {
+            backend.cluster_time()
+        } else {
+            backend.cluster_time() - least_age
+        };
+        let flags = if has_request_id { Stamp::HAS_REQUEST_ID } else { Stamp::REPLACEABLE }
+            | if stamper.is_gocql { Stamp::SYNCHRONOUS } else { 0 };
         let role = self.outbox.actor().map_or("", |actor| &actor.name);
         let stamp = Stamp {
             client: xxh3_64_with_seed(role.as_bytes(), stamper.client),
             timestamp,
             digest: digest(statement, values),
             sent_at: sent_at.0,
+            sent_by: sent_by.0,
             flags,
             partitions: SmallVec::new(),
         };

@@ -11,10 +11,13 @@ const JITTER: u64 = 500_000;
 /// Requests that seem equally old for this long come from a slow clock. Delayed ones arrive together, with all ages.
 const STEADY_FOR: i64 = 1_000_000;
 
-/// The clock of the client of one connection. It counts as right until the requests show that it is not.
-///
-/// No write is applied or dropped because of this estimate. It only tells a replica how far back it must know the
-/// client's writes.
+/// The fastest request of one or two such periods shows the client's clock. It hardly drifts meanwhile.
+const PERIOD: i64 = 10_000_000;
+
+/// A request that seems to have taken longer may come from a clock that was set back.
+const DELAY_MAX: u64 = 100_000;
+
+/// The clock of the client of one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct DriverClock {
     opened_at: i64,
@@ -22,15 +25,33 @@ pub struct DriverClock {
     offset: i64,
     /// Since when the requests have seemed late, and the offset that would explain it.
     late: Option<(i64, i64)>,
+    /// The number of the current [`PERIOD`].
+    period: i64,
+    /// The least difference between arrival and timestamp in the previous period and in the current one.
+    fastest: [i64; 2],
 }
 
 impl DriverClock {
     /// The clock of a connection that opens at `now`, by the node's calendar.
     pub fn new(now: Micros) -> Self {
-        Self { opened_at: now.0.cast_signed(), offset: 0, late: None }
+        Self { opened_at: now.0.cast_signed(), offset: 0, late: None, period: 0, fastest: [i64::MAX; 2] }
     }
 
-    /// The age of a request with this `timestamp` that arrives at `now`.
+    /// The age that a request has at least, because an earlier one has arrived that much faster.
+    pub fn least_age(&mut self, now: Micros, timestamp: i64) -> Micros {
+        let now = now.0.cast_signed();
+        let sample = now.saturating_sub(timestamp);
+        match now / PERIOD - std::mem::replace(&mut self.period, now / PERIOD) {
+            0 => self.fastest[1] = self.fastest[1].min(sample),
+            1 => self.fastest = [self.fastest[1], sample],
+            _ => self.fastest = [i64::MAX, sample],
+        }
+        let delay = sample.abs_diff(self.fastest[0].min(self.fastest[1]));
+        Micros(if delay <= DELAY_MAX { delay } else { 0 })
+    }
+
+    /// The likely age of a request with this `timestamp` that arrives at `now`. The client's clock counts as right until
+    /// the requests show that it is not. If it is wrong and the first request is delayed, the age is too low.
     pub fn age(&mut self, now: Micros, timestamp: i64) -> Micros {
         let now = now.0.cast_signed();
         let sample = now.saturating_sub(timestamp);
@@ -80,6 +101,16 @@ mod tests {
     #[test]
     fn a_clock_that_steps_back_is_followed_after_a_second() {
         assert_eq!(ages([(100, 100), (101, 41), (102, 42), (103, 43)]), [0, 60, 0, 0]);
+    }
+
+    #[test]
+    fn the_least_age_is_the_delay_beyond_the_fastest_recent_request() {
+        let mut clock = DriverClock::new(Micros::from_secs(OPENED));
+        let mut least = |(now, sent): (u64, i64)| {
+            clock.least_age(Micros::from_secs(OPENED) + Micros::from_millis(now), sent * 1000).0 / 1000
+        };
+        let requests = [(9, 0), (11, 10), (40, 20), (400, 30), (10_050, 10_000), (30_050, 30_000)];
+        assert_eq!(requests.map(&mut least), [0, 0, 19, 0, 49, 0]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::*;
 use protocol::stamp::{Objection, Stamp};
 
 fn pre_accept(is_contended: bool) -> Message {
-    let stamp = Stamp { client: 5, timestamp: -6, digest: 7, sent_at: 8, flags: 9, ..Stamp::default() };
+    let stamp = Stamp { client: 5, timestamp: -6, digest: 7, sent_at: 8, sent_by: 10, flags: 9, ..Stamp::default() };
     let stamps = vec![(0, stamp.on_whole(route().keys())), (2, stamp)];
     let verb = Verb::PreAccept(PreAccept { txn: txn(), is_contended, stamps, ..PreAccept::default() });
     Message::Request(Request { txn_id: id(20), scope: Scope::Full(route()), verb })

@@ -295,11 +295,11 @@ impl World<'_> {
         let Client { driver, connections, .. } = &mut self.drivers.clients[client];
         let age: Micros = connections.get_mut(&node).expect("the attempt has one").clock.age(now, timestamp);
         stamp.sent_at = (now - age).0;
-        stamp.flags = match driver {
-            Driver::Node | Driver::Java if keys.count_ones() == 1 => Stamp::REPLACEABLE,
-            Driver::Gocql => Stamp::SYNCHRONOUS,
-            _ => 0,
-        } | if is_unconditional { Stamp::UNCONDITIONAL } else { 0 };
+        stamp.sent_by = if matches!(driver, Driver::Node | Driver::Java) { 0 } else { now.0 };
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        stamp.flags = flag(keys.count_ones() == 1, Stamp::REPLACEABLE)
+            | flag(*driver == Driver::Gocql, Stamp::SYNCHRONOUS)
+            | flag(is_unconditional, Stamp::UNCONDITIONAL);
 
         let is_blind = change == Change::Assigns && is_unconditional;
         let begun = self.workload.scripted(&self.options, self.events, if is_blind { 0 } else { keys }, keys);

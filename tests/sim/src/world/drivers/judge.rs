@@ -51,7 +51,8 @@ impl Arrived<'_> {
     fn is_explained(self, objection: Objection, other: Self) -> bool {
         let overwrites = |write: &Write| write.change == Change::Assigns && write.is_unconditional;
         match objection {
-            Objection::Repeated => self.repeats(other),
+            // Java and gocql give each attempt a timestamp of its own.
+            Objection::Repeated => self.number != other.number && self.attempt.write == other.attempt.write,
             Objection::Overtaken => self.lag_behind(other).is_some(),
             Objection::Replaced => {
                 self.lag_behind(other).is_some() && overwrites(self.write) && overwrites(other.write)
