@@ -287,7 +287,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
         }),
         ReplyVerb::SnapshotReply(snapshots::reply()),
         ReplyVerb::Withdrawn(Withdrawn { member: Some(id(21)) }),
-        ReplyVerb::Objection(protocol::stamp::Objection::Repeated),
+        ReplyVerb::Objection(stamp::Objection::Repeated),
     ]
 }
 
