@@ -39,7 +39,7 @@ const CLIENTS_MAX: Size = Size::new("clients with evicted writes", 4096, 1);
 const SPECULATION_MAX: i64 = 2_000_000;
 
 /// A write that takes this many microseconds longer to arrive than an equal one counts as a stale attempt of that.
-const ATTEMPT_DELAY_MAX: u64 = 1_000_000;
+const ATTEMPT_DELAY_MAX: u64 = 100_000;
 
 /// What has become of a recorded write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +66,8 @@ struct Record {
     voted_at: Micros,
     /// A cluster time at which it was certainly not acknowledged yet.
     began_at: Micros,
+    /// From its sending to its end at this store. Until then, the time of its sending.
+    took: Micros,
     touches: Bytes,
     digest: u32,
     flags: u8,
@@ -148,7 +150,7 @@ impl RecentWrites {
     }
 
     /// Sets the outcome of the unfinished records of `id`. `outcome_of` gets the member and the partition.
-    pub(crate) fn finish(&mut self, id: TxnId, outcome_of: impl Fn(u8, u64) -> Outcome) {
+    pub(crate) fn finish(&mut self, id: TxnId, now: Micros, outcome_of: impl Fn(u8, u64) -> Outcome) {
         let Some(numbers) = self.unfinished.get(&id).cloned() else { return };
         let mut is_finished = true;
         for number in numbers.start.max(self.first)..numbers.end {
@@ -159,7 +161,10 @@ impl RecentWrites {
             record.outcome = outcome_of(record.member, record.partition);
             if record.outcome == Outcome::Unfinished {
                 is_finished = false;
-            } else if let Some(chain) = self.chains.get_mut(&(record.client, record.partition)) {
+                continue;
+            }
+            record.took = now - record.took;
+            if let Some(chain) = self.chains.get_mut(&(record.client, record.partition)) {
                 chain.unfinished -= 1;
             }
         }
@@ -263,8 +268,8 @@ impl RecentWrites {
         }
     }
 
-    /// Whether the write is a speculative attempt with a timestamp of its own, and another attempt was applied long ago.
-    /// Its caller has had that result, so it could undo what any client has written since.
+    /// Whether the write looks like a speculative attempt with a timestamp of its own, and another attempt was applied a
+    /// while ago. Its caller has had that result, so it could undo what any client has written since.
     fn is_late_attempt(&self, chain: &Chain, stamp: &Stamp, touches: &[u8], now: Micros) -> bool {
         let is_idempotent = || {
             stamp.flags & (Stamp::UNCONDITIONAL | Stamp::HAS_REQUEST_ID) == Stamp::UNCONDITIONAL
@@ -275,14 +280,22 @@ impl RecentWrites {
             return false;
         }
         let since = stamp.timestamp.saturating_sub(SPECULATION_MAX);
-        let mut recent = self.walk(chain).take_while(|(_, record)| record.newest >= since);
-        recent.any(|(_, record)| {
-            let gap = stamp.timestamp.abs_diff(record.timestamp);
-            record.digest == stamp.digest
-                && matches!(record.outcome, Outcome::Applied | Outcome::MaybeApplied)
-                && gap <= SPECULATION_MAX.unsigned_abs()
-                && (now - record.voted_at).0 > gap + ATTEMPT_DELAY_MAX
-        })
+        let own = Touches::of(touches);
+        let recent = self.walk(chain).map(|(_, record)| record).take_while(|record| record.newest >= since);
+        for record in recent.filter(|record| matches!(record.outcome, Outcome::Applied | Outcome::MaybeApplied)) {
+            let lead = stamp.timestamp.saturating_sub(record.timestamp);
+            let delay = (now - record.voted_at).0.saturating_sub(lead.unsigned_abs());
+            // No driver speculates on a write that has finished.
+            let may_be_attempt = (-SPECULATION_MAX..=record.took.0.cast_signed()).contains(&lead);
+            if record.digest == stamp.digest && may_be_attempt && delay > ATTEMPT_DELAY_MAX {
+                return true;
+            }
+            // Nor does it after its caller has sent the next write to those cells.
+            if lead > 0 && Touch::all(&record.touches).any(|other| own.overlapping(&other).next().is_some()) {
+                return false;
+            }
+        }
+        false
     }
 
     /// Whether the client has lately sent the same statement under another timestamp. Its caller may have that result.
@@ -308,6 +321,7 @@ impl RecentWrites {
             voted_at: now,
             // After a restart, ids are ahead of the time.
             began_at: now.min(Micros(id.hlc().0)),
+            took: now.min(Micros(stamp.sent_at)),
             touches: touches.clone(),
             digest: stamp.digest,
             flags: stamp.flags,

@@ -43,7 +43,8 @@ impl Bound {
 
         // A write that does not run must have no result, no check of a unique value, and no event for a feed's consumer.
         let is_single = matches!(&stamp.partitions[..], [(_, touches)] if Touch::all(touches).count() == 1);
-        let is_silent = steps.returning == Returning::Nothing && self.program.is_none();
+        let mut views = self.program.iter().flat_map(|program| program.work.views_and_images.views());
+        let is_silent = steps.returning == Returning::Nothing && !views.any(|(_, is_unique)| is_unique);
         let has_feed = || schema.tables().any(|(_, table)| table.id == self.keys[0].table && table.has_feed());
         let is_captured = self.body.version & crate::PLAN_CAPTURED != 0;
         if may_be_replaced && is_single && is_silent && !(is_captured && has_feed()) {

@@ -342,8 +342,12 @@ class Interruptions(ModeChange):
         self.assertEqual(self.cql(3, "QUORUM", "SELECT l FROM q.t"), [([7],)] * 100)
         self.assertEqual([set(tags) for (tags,) in self.cql(3, "QUORUM", "SELECT tags FROM q.done")], [{1, 2}])
 
-        # This edit reads its lists first, so it runs in parts.
-        self.cql(2, "QUORUM", f"BEGIN BATCH {updates.replace('+', '-')} DELETE FROM q.done WHERE p = 0 APPLY BATCH")
+        # This edit reads its lists first, so it would run in parts.
+        edit = f"BATCH {updates.replace('+', '-')} DELETE FROM q.done WHERE p = 0 APPLY BATCH"
+        with self.assertRaisesRegex(InvalidRequest, "use BEGIN UNLOGGED BATCH"):
+            self.cql(2, "QUORUM", f"BEGIN {edit}")
+        self.assertEqual(self.cql(3, "QUORUM", "SELECT l FROM q.t"), [([7],)] * 100)
+        self.cql(2, "QUORUM", f"BEGIN UNLOGGED {edit}")
         self.assertEqual(self.cql(3, "QUORUM", "SELECT l FROM q.t"), [(None,)] * 100)
         self.assertEqual(self.cql(3, "QUORUM", "SELECT p FROM q.done"), [])
         self.check_batches_act_as_their_statements_do_alone()

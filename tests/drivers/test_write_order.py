@@ -147,8 +147,17 @@ class Loads(DriverTest):
         self.assert_only_overtaken(results)
         self.assertIn(value_of(self.reader, 30), [value for value, error in enumerate(results) if not error])
 
+    def test_threads_overwrite_one_key_of_a_view(self) -> None:
+        text = "UPDATE viewed SET v = ? WHERE p = 1 AND c = 0"
+        results = self.in_turn(lambda thread, step: self.client.execute(text, 1000 + 10 * thread + step))
+        print(f"{self.driver}: {sum(map(bool, results))} of {len(results)} overwrites of a view's key have failed")
+        self.assert_only_overtaken(results)
+        (value,) = self.reader.execute("SELECT v FROM viewed WHERE p = 1").one()
+        self.assertFalse(results[value - 1000])
+        self.reader.execute("DELETE FROM viewed WHERE p = 1")
+
     def assert_only_overtaken(self, results: list[str]) -> None:
-        """Only a client with an id of its own has its overtaken writes acknowledged."""
+        """Without an id of the client, a replica cannot always tell that a write was sent before its replacement."""
         may_fail = self.driver not in ("java", "node")
         self.assert_no_errors(error for error in results if not (may_fail and "a newer write of this client" in error))
 

@@ -151,7 +151,10 @@ async fn a_move_ends_although_a_running_node_cannot_store_the_metadata() {
     // A node writes the metadata to this path before it renames the file.
     let obstacle = processes.data_dir(3).join("metadata/cluster.new");
     fs::create_dir(&obstacle).unwrap();
-    run(&first, &format!("ALTER KEYSPACE k {}", simple(4))).await;
+    // Node 4 cannot confirm the change until it is fenced.
+    if let Err(why) = attempt(&first, &format!("ALTER KEYSPACE k {}", simple(4))).await {
+        assert!(why.contains("is committed, but"), "{why}");
+    }
     processes.wait_until(|| processes.log(0).contains("waits for node 4, which has not stored")).await;
     processes.wait_stable(&["normal", "normal", "normal", "fenced"]).await;
     insert(&first, "k.t", ROWS..2 * ROWS).await;

@@ -81,6 +81,8 @@ class Contenders:
             execution_profiles={EXEC_PROFILE_DEFAULT: profile},
         )
         self.session = stack.enter_context(cluster).connect("k", wait_for_all_pools=True)
+        # The threads stand for separate clients. With timestamps, most overwrites would be replaced and never contend.
+        self.session.use_client_timestamp = False
         self.prepared = {name: self.session.prepare(text) for name, text in STATEMENTS.items()}
         self.values = itertools.count()
 

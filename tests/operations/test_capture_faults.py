@@ -302,7 +302,8 @@ class CaptureFaultsTest(CaptureTest):
         self.assertEqual((self.keys("k.t", new), self.keys("k.q", new)), ([0, 1, 2], [0]))
         self.assertEqual(new.cql("SELECT key FROM system.local", "--user=confidential", "--password=c"), ["local"])
         unguarded = self.box.attempt(*Nodes(self.box, "open", 1).start().backup(*restore))
-        self.assertRegex(unguarded.stderr + unguarded.stdout, "(?s)no login, so anyone can read.*is complete")
+        self.assertNotEqual(unguarded.returncode, 0)
+        self.assertIn("nothing was changed: the backup has roles, but node 1 has no logins", unguarded.stderr)
 
     def check_damage(self, count):
         """Damages one file at a time in `count` of the possible ways, or in all."""

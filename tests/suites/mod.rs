@@ -68,7 +68,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     hardened_serial = "tests.hardened.test_serial",
     placement_as_drivers_compute_it = "tests.topology.test_drivers",
     many_workers = "tests.topology.test_workers",
-    repeated_backup = "tests.operations.test_backup_leftovers.LeftoverTest.test_a_repeated_backup_starts_over_without_a_snapshot_and_otherwise_states_its_age",
+    repeated_backup = "tests.operations.test_backup_leftovers.LeftoverTest.test_a_repeated_backup_starts_over_unless_it_may_resume_and_has_its_snapshot",
 }
 
 python_tests! { hardened_language = "tests.hardened.test_language.LanguageTest":

@@ -140,7 +140,7 @@ impl<H: Hooks> CommandStore<H> {
         }
         self.latest_write = self.latest_write.max(at.hlc());
         self.add_parts(turn, id, Parts { data: Vec::new(), applied: applied.clone() });
-        self.finish_stamps_at(id, &applied);
+        self.finish_stamps_at(id, turn.now, &applied);
         self.release_ephemeral_reads(turn, id, |key| applied.contains(key));
     }
 

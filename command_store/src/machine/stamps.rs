@@ -141,28 +141,28 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// Records what the members of `id`, which is applied or invalidated, have done.
-    pub(super) fn finish_stamps(&mut self, id: TxnId) {
+    pub(super) fn finish_stamps(&mut self, id: TxnId, now: Now) {
         let unrecorded = &mut self.stamps.recent.unrecorded;
         if !unrecorded.is_empty() && unrecorded.remove(&id) {
             self.release_held(id);
         }
-        self.finish_stamps_where(id, |_| true);
+        self.finish_stamps_where(id, now, |_| true);
     }
 
     /// Records that the split bundle `id` is applied at `keys`, so that no write to them waits for its other keys.
-    pub(super) fn finish_stamps_at(&mut self, id: TxnId, keys: &[Key]) {
-        self.finish_stamps_where(id, |partition| keys.iter().any(|key| partition_id(key) == partition));
+    pub(super) fn finish_stamps_at(&mut self, id: TxnId, now: Now, keys: &[Key]) {
+        self.finish_stamps_where(id, now, |partition| keys.iter().any(|key| partition_id(key) == partition));
         self.release_held(id);
     }
 
-    fn finish_stamps_where(&mut self, id: TxnId, is_finished: impl Fn(u64) -> bool) {
+    fn finish_stamps_where(&mut self, id: TxnId, now: Now, is_finished: impl Fn(u64) -> bool) {
         if !self.stamps.recent.is_unfinished(id) {
             return;
         }
         let outcomes = self.outcomes_of(id);
         let is_invalidated = self.known(id).status() == Status::Invalidated;
         let unknown = if is_invalidated { Outcome::NoEffect } else { Outcome::MaybeApplied };
-        self.stamps.recent.finish(id, |member, partition| match is_finished(partition) {
+        self.stamps.recent.finish(id, now.wall, |member, partition| match is_finished(partition) {
             true => outcomes.get(usize::from(member)).copied().unwrap_or(unknown),
             false => Outcome::Unfinished,
         });
@@ -201,9 +201,11 @@ impl<H: Hooks> CommandStore<H> {
         if !std::mem::take(&mut self.stamps.has_released) {
             return;
         }
-        let released: Vec<_> = self.stamps.held.extract_if(.., |_, held| held.awaited.is_none()).collect();
-        for (_, Held { reply_to, request, .. }) in released {
-            self.on_request(turn, reply_to.from, reply_to.ticket, request);
+        let released = self.stamps.held.iter().filter(|(_, held)| held.awaited.is_none());
+        for id in Vec::from_iter(released.map(|(id, _)| *id)) {
+            if let Some(Held { reply_to, request, .. }) = self.stamps.held.remove(&id) {
+                self.on_request(turn, reply_to.from, reply_to.ticket, request);
+            }
         }
     }
 }

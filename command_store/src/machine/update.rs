@@ -149,7 +149,7 @@ impl<H: Hooks> CommandStore<H> {
             self.answer_waiters(turn, id);
         }
         if is_over {
-            self.finish_stamps(id);
+            self.finish_stamps(id, turn.now);
             self.release_ephemeral_reads(turn, id, |_| true);
         }
     }

@@ -35,11 +35,17 @@ fn admit(recent: &mut RecentWrites, number: u64, millis: u64, members: &[Stamp])
     recent.admit(id(number), &Vec::from_iter((0..).zip(members.iter().cloned())), |_| true, now)
 }
 
+/// Ends the transaction 10 ms after the last vote.
+fn finish(recent: &mut RecentWrites, number: u64, outcome: Outcome) {
+    let now = recent.records.back().expect("a write is recorded").voted_at + Micros(10_000);
+    recent.finish(id(number), now, |_, _| outcome);
+}
+
 /// The answer to `second`, once `first` has this outcome.
 fn after(first: Stamp, outcome: Outcome, second: Stamp) -> Result<(), Obstacle> {
     let mut recent = RecentWrites::default();
     assert_eq!(admit(&mut recent, 1, 5000, &[first]), Ok(()));
-    recent.finish(id(1), |_, _| outcome);
+    finish(&mut recent, 1, outcome);
     admit(&mut recent, 2, 5000, &[second])
 }
 
@@ -127,9 +133,13 @@ fn a_speculative_attempt_does_not_run_long_after_another() {
         let mut recent = RecentWrites::default();
         let attempt = |millis, change| [Stamp { digest: 7, ..write(millis, change, PLAIN) }];
         assert_eq!(admit(&mut recent, 1, 50, &attempt(applied, Change::Assigns)), Ok(()));
-        recent.finish(id(1), |_, _| Outcome::Applied);
-        assert_eq!(admit(&mut recent, 2, 1200, &attempt(late, Change::Assigns)), REPEATED);
-        assert_eq!(admit(&mut recent, 3, 1200, &attempt(1200, Change::Assigns)), Ok(()), "a new write of that value");
+        finish(&mut recent, 1, Outcome::Applied);
+        assert_eq!(admit(&mut recent, 2, 210, &attempt(late, Change::Assigns)), REPEATED);
+        assert_eq!(
+            admit(&mut recent, 3, 900, &attempt(70, Change::Assigns)),
+            Ok(()),
+            "it was sent after the first had ended"
+        );
     }
 }
 
@@ -141,7 +151,7 @@ fn close_synchronous_writes_have_no_order_unless_one_is_a_further_attempt() {
 
     let mut recent = RecentWrites::default();
     assert_eq!(admit(&mut recent, 1, 20, &[Stamp { digest: 0, ..synchronous(10) }, synchronous(20)]), Ok(()));
-    recent.finish(id(1), |_, _| Outcome::Applied);
+    finish(&mut recent, 1, Outcome::Applied);
     assert_eq!(admit(&mut recent, 2, 30, &[synchronous(0)]), OVERTAKEN);
 }
 
@@ -156,7 +166,7 @@ fn a_timestamp_of_another_clock_overtakes_nothing() {
 fn a_refused_bundle_leaves_no_record() {
     let mut recent = RecentWrites::default();
     assert_eq!(admit(&mut recent, 1, 0, &[overwrite(0)]), Ok(()));
-    recent.finish(id(1), |_, _| Outcome::Applied);
+    finish(&mut recent, 1, Outcome::Applied);
     let touch_bytes = recent.touch_bytes;
     let members = [Stamp { client: 2, ..overwrite(1) }, overwrite(3), overwrite(2)];
     assert_eq!(admit(&mut recent, 2, 5, &members), Err(Obstacle::Objection(Objection::Unfinished)));
@@ -169,14 +179,14 @@ fn a_refused_bundle_leaves_no_record() {
 fn a_write_is_too_old_once_a_record_that_is_no_older_has_been_evicted() {
     let mut recent = RecentWrites::default();
     assert_eq!(admit(&mut recent, 1, 20, &[overwrite(10)]), Ok(()));
-    recent.finish(id(1), |_, _| Outcome::Applied);
+    finish(&mut recent, 1, Outcome::Applied);
     assert_eq!(admit(&mut recent, 2, 30_000, &[overwrite(10)]), TOO_OLD);
     assert_eq!(admit(&mut recent, 3, 30_000, &[overwrite(0)]), TOO_OLD);
     assert_eq!((recent.records.len(), recent.chains.len(), recent.touch_bytes), (0, 0, 0));
     let seemingly_sent_at = |millis| [Stamp { sent_at: overwrite(millis).sent_at, ..overwrite(0) }];
     assert_eq!(admit(&mut recent, 5, 30_000, &seemingly_sent_at(5000)), TOO_OLD, "the age is underestimated");
     assert_eq!(admit(&mut recent, 6, 30_000, &seemingly_sent_at(30_000)), Ok(()), "the clock was set back");
-    recent.finish(id(6), |_, _| Outcome::Applied);
+    finish(&mut recent, 6, Outcome::Applied);
     assert_eq!(admit(&mut recent, 4, 30_000, &[overwrite(11), Stamp { client: 2, ..overwrite(0) }]), Ok(()));
 }
 
@@ -185,7 +195,7 @@ fn every_old_write_is_too_old_once_the_evicted_clients_are_too_many() {
     let mut recent = RecentWrites::default();
     for client in 0..=CLIENTS_MAX.get() as u64 {
         assert_eq!(admit(&mut recent, client, 20, &[Stamp { client, ..overwrite(10) }]), Ok(()));
-        recent.finish(id(client), |_, _| Outcome::Applied);
+        finish(&mut recent, client, Outcome::Applied);
     }
     assert_eq!(admit(&mut recent, 1, 30_000, &[overwrite(10)]), TOO_OLD);
     assert_eq!(admit(&mut recent, 2, 30_000, &[overwrite(21)]), Ok(()));

@@ -56,7 +56,7 @@ pub enum Error {
         /// Replicas that are connected, or that have answered.
         found: i32,
     },
-    /// Too few replicas of a quorum table have stored a write.
+    /// Too few replicas of a quorum table have stored a write, or the replicas have objected to a write's stamp.
     #[error("{message}")]
     QuorumWriteTimeout {
         /// The error message.

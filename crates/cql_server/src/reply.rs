@@ -2,7 +2,7 @@
 
 use crate::backend::{Answer, NewTxn, QuorumOptions, Reason};
 use crate::envelope::{Prefix, opcode};
-use crate::error::Error;
+use crate::error::{CONSISTENCY_SERIAL, Error, WriteType};
 use crate::limits::admission::Permit;
 use crate::limits::heavy;
 use crate::limits::holding::Holding;
@@ -548,7 +548,14 @@ pub(crate) fn not_applied(reason: Reason, text: String) -> Error {
             Error::Unavailable { message: text, required: count(required), alive: count(alive) }
         }
         // Another attempt may have been applied, and no driver repeats a write after this error.
-        Reason::Objected(_) => Error::WriteTimeout(text),
+        // The type CAS would have a further field, on which the Java driver closes its connection.
+        Reason::Objected(_) => Error::QuorumWriteTimeout {
+            message: text,
+            write_type: WriteType::Simple,
+            consistency: CONSISTENCY_SERIAL,
+            required: 1,
+            found: 0,
+        },
         Reason::Refused => Error::Invalid(text),
         Reason::Internal => Error::Server(text),
     }

@@ -143,7 +143,14 @@ trace = session.execute(payment(1, 2), trace=True).get_query_trace()
 assert trace.duration is not None and trace.events[-1].description == "answered", trace
 assert trace.parameters["path"] == "fast", trace.parameters
 
-# Incrementing a missing row returns a warning.
+# Incrementing a missing row fails, or returns a warning if the table is not strict.
+try:
+    session.execute(payment(1, 99))
+except InvalidRequest as error:
+    assert "finds no row" in str(error), error
+else:
+    raise SystemExit("the payment to a missing account succeeded")
+session.execute("ALTER TABLE accounts WITH strict = false")
 future = session.execute_async(payment(1, 99))
 future.result()
 assert future.warnings and "accounts" in future.warnings[0], future.warnings

@@ -13,6 +13,7 @@ use crate::server::Server;
 use crate::snapshots::SnapshotUse;
 use crate::statement::Statement;
 use cql_txn::{Allowance, CqlSemantics};
+use protocol::stamp::Objection;
 use protocol::{Blob, Key, Semantics, TxnKind, TxnTrace};
 use smallvec::SmallVec;
 use std::rc::Rc;
@@ -22,6 +23,9 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout_at};
+
+/// A driver that speculates reports the first response, so the refusal of one attempt must not overtake the other's result.
+const REPEAT_ERROR_DELAY: Duration = Duration::from_secs(1);
 
 /// The first allowance has at least this much for each partition.
 const KEY_BYTES: usize = 512;
@@ -91,6 +95,12 @@ impl Origin {
         let server = Rc::clone(&self.server);
         let body = txn.body.clone();
         self.start(txn, move |answer, txn_trace| {
+            if matches!(answer, Answer::NotApplied { reason: Reason::Objected(Objection::Repeated), .. }) {
+                return drop(spawn_local(async move {
+                    tokio::time::sleep(REPEAT_ERROR_DELAY).await;
+                    answered(answer, txn_trace);
+                }));
+            }
             let correction = server.closed_columns().correction(&body, bound_at, &answer);
             answered(correction.unwrap_or(answer), txn_trace);
         });

@@ -240,7 +240,7 @@ pub(super) fn views(cluster: &View<'_>) -> Vec<Vec<Cell>> {
             ("base_table_id", keyspace.tables.get(view.base).and_then(|base| as_table(base).remove("id")?)),
             ("base_table_name", text(view.base)),
             ("include_all_columns", boolean(has_all_columns)),
-            ("where_clause", text(&table.effective_filter())),
+            ("where_clause", text(table.effective_filter())),
         ]);
         rows.push(tables::SCHEMA_VIEWS.iter().map(|column| cells.remove(column.name).flatten()).collect());
     }

@@ -8,7 +8,7 @@ mod judge;
 use super::{Event, TICK, World, stream};
 use crate::checker::Rng;
 use crate::list_append::key_of;
-use protocol::stamp::{Change, DriverClock, Extent, Stamp, Touch, partition_id};
+use protocol::stamp::{Change, DriverClock, Extent, Objection, Stamp, Touch, partition_id};
 use protocol::{Bytes, ClientOutcome, Micros, NodeId, NotApplied};
 use std::collections::BTreeMap;
 
@@ -17,6 +17,9 @@ const ATTEMPTS_MAX: u32 = 3;
 
 /// The ticks in which a driver notices that a node has closed its connection.
 const WATCH_TICKS: u64 = 20;
+
+/// The client port delays the error for a repeated attempt by this long.
+const REPEAT_ERROR_TICKS: u64 = 1000;
 
 /// The errors of the clients' clocks, in milliseconds.
 const CLOCK_ERRORS: [i64; 12] = [0, 0, 0, 0, -30, 30, -700, 700, -5000, 5000, -3_600_000, 86_400_000];
@@ -49,6 +52,8 @@ pub(super) enum DriverEvent {
     Watch(usize),
     /// The driver sends this write again, because it speculates or a connection is broken.
     Resend(usize),
+    /// The client port sends the error for a repeated attempt of this write.
+    Repeated(usize),
     /// The application stops waiting for this write.
     Timeout(usize),
 }
@@ -177,6 +182,10 @@ impl World<'_> {
                 }
             }
             DriverEvent::Resend(write) => self.resend(write),
+            DriverEvent::Repeated(write) => {
+                self.check_objection_is_needed(write, Objection::Repeated);
+                self.end_write(write);
+            }
             DriverEvent::Timeout(write) => self.end_write(write),
         }
     }
@@ -316,7 +325,12 @@ impl World<'_> {
         let write = self.drivers.attempts[*attempt].write;
         if let ClientOutcome::NotApplied(NotApplied::Objected(objection)) = outcome {
             self.counters.add(&format!("drivers: {objection:?}"), 1);
-            self.check_objection_is_needed(write, *objection);
+            if *objection == Objection::Repeated {
+                return self.after(REPEAT_ERROR_TICKS, Event::Driver(DriverEvent::Repeated(write)));
+            }
+            if *objection != Objection::Replaced {
+                self.check_objection_is_needed(write, *objection);
+            }
         }
         self.end_write(write);
     }

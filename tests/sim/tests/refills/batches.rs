@@ -54,7 +54,7 @@ fn a_build_goes_on_once_a_stored_batch_has_ended_and_no_other_begins() {
         script.stop(node);
         script.start(node);
     }
-    script.pass_tenths(2, &[]);
+    script.wait();
     assert_eq!(script.node(3).holders_of_batches_before(version), nodes(&[0, 1, 2]));
     for host in &mut script.hosts {
         host.reaches_accord = true;

@@ -29,7 +29,18 @@ pub(crate) fn snapshot_through_a_slow_clock_has_the_acknowledged_write() {
 
 #[test]
 pub(crate) fn statement_through_a_slow_clock_has_the_acknowledged_write() {
-    read_through_a_slow_clock(Script::open_statement_snapshot);
+    read_through_a_slow_clock(|script, node| {
+        // The first answers of the other replicas are lost, so the node hears only itself for a while.
+        let mut answered = Vec::new();
+        rule(script, move |m| {
+            let is_first = m.is(&["SnapshotReply"]) && m.from != node && !answered.contains(&m.from);
+            if is_first {
+                answered.push(m.from);
+            }
+            drop_if(is_first || (m.to == node && !m.is(&["SnapshotReply", "UseSnapshot"])))
+        });
+        script.open_statement_snapshot(node)
+    });
 }
 
 fn read_through_a_slow_clock(open: fn(&mut Script, u32) -> Result<usize, Error>) {

@@ -238,8 +238,8 @@ fn a_step_deletes_what_an_earlier_one_has_copied() {
         // It has yet to learn that the range has thawed.
         world.run_for(500 * TICK);
         world.delete_now(id);
-        // The replicas purge the tombstone.
-        world.run_for(3 * SECOND);
+        // The replicas purge the tombstone, once the restarted node has repaired itself.
+        world.run_for(15 * SECOND);
     });
 }
 
