@@ -155,6 +155,8 @@ class FeedTest(OperationsTest):
         nodes = Nodes(self.box, "cluster", 3).start()
         nodes.cql(f"CREATE KEYSPACE k {replication(3)}; {WIDE} AND cdc = true AND keep_deletions = false")
         session = self.connect(nodes)
+        # The concurrent writes stand for those of separate clients, which have no order.
+        session.use_client_timestamp = False
         rng = Random(1)
 
         def write():

@@ -485,9 +485,9 @@ pub trait Backend: 'static {
         true
     }
 
-    /// Whether the nodes that are down or cut off are a quorum of some shard of a replication group.
-    fn has_absent_quorum(&self, _group: u8) -> bool {
-        false
+    /// Calls `answer` with whether a quorum of some shard of a replication group has not reported schema `version`.
+    fn may_quorum_lack_schema(&self, _group: u8, _version: u64, answer: Box<dyn FnOnce(bool)>) {
+        answer(false);
     }
 
     /// All nodes, this one included.

@@ -374,7 +374,7 @@ impl Reply {
         let finish = move || {
             let waiting = agreed.borrow_mut().take();
             if let Some(waiting) = waiting {
-                waiting.succeed();
+                waiting.agreed(version);
             }
         };
         server.backend().when_schema_agreed(version, Some(keyspace), Box::new(finish));
@@ -489,14 +489,23 @@ struct PendingAgreement {
 }
 
 impl PendingAgreement {
-    fn succeed(mut self) {
+    fn agreed(mut self, version: u64) {
         if let Some(timer) = self.timer.take() {
             timer.abort();
         }
         self.reply.server.announce_schema();
-        if self.may_be_bypassed() {
-            return self.reply.deliver_error(&Error::WriteTimeout(BYPASSED.to_owned()));
-        }
+        let Some(group) = self.group_with_new_settings() else { return self.succeed() };
+        // Nodes that are cut off serve without a lease, so that a region keeps its own keyspaces. A quorum of them
+        // could commit writes that ignore the new settings.
+        let server = Rc::clone(&self.reply.server);
+        let answer = move |is_bypassed: bool| match is_bypassed {
+            true => self.reply.deliver_error(&Error::WriteTimeout(BYPASSED.to_owned())),
+            false => self.succeed(),
+        };
+        server.backend().may_quorum_lack_schema(group, version, Box::new(answer));
+    }
+
+    fn succeed(mut self) {
         let Some(change) = self.change else { return self.reply.send(put_void) };
         // TRUNCATE runs as DDL, but clients expect a Void result.
         if matches!(self.reply.statement.ddl(), Some(Ddl::Truncate { .. })) {
@@ -505,19 +514,17 @@ impl PendingAgreement {
         self.reply.send(|body| put_schema_change(body, &change));
     }
 
-    /// Whether nodes that lack the statement's options or constraint could commit writes to its table among themselves.
-    /// They serve without a lease, so that a region which is cut off keeps its own keyspaces.
-    fn may_be_bypassed(&self) -> bool {
+    /// The replication group of the transactional table whose options or constraint the statement has changed.
+    fn group_with_new_settings(&self) -> Option<u8> {
         let Some(Ddl::AlterTable {
             keyspace, name, change: TableChange::With { .. } | TableChange::Check { .. }, ..
         }) = self.reply.statement.ddl()
         else {
-            return false;
+            return None;
         };
-        let backend = self.reply.server.backend();
-        let schema = backend.ordinary_schema();
-        let Some(table) = schema.table(keyspace, name) else { return false };
-        table.storage() == Storage::Accord && backend.has_absent_quorum(schema.keyspaces[keyspace].group_of(table))
+        let schema = self.reply.server.backend().ordinary_schema();
+        let table = schema.table(keyspace, name)?;
+        (table.storage() == Storage::Accord).then(|| schema.keyspaces[keyspace].group_of(table))
     }
 
     /// A success would be wrong: replicas that are cut off may still serve the rows of a truncated table.

@@ -359,13 +359,8 @@ impl Backend for NodeProxy {
         feed::coverage::suffices_in(topology, group, &up, &protocol::NoHooks)
     }
 
-    fn has_absent_quorum(&self, group: u8) -> bool {
-        let cluster = self.view.cluster.load();
-        cluster.topology.shards_in(protocol::Range::whole(group)).any(|(_, shard)| {
-            let replicas = &shard.latest().current;
-            let absent = replicas.voters().iter().filter(|node| !self.view.presence.counts_on(*node)).count();
-            absent >= protocol::quorum::slow_quorum(replicas.nodes.len())
-        })
+    fn may_quorum_lack_schema(&self, group: u8, version: u64, answer: Box<dyn FnOnce(bool)>) {
+        self.ask(move |node, tell| tell(node.may_quorum_lack_schema(group, version)), answer);
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {

@@ -206,6 +206,20 @@ impl Services for NodeServices {
         self.view.nodes().iter().all(|member| statuses.get(&member.id).is_some_and(|status| status.schema >= version))
     }
 
+    fn may_quorum_lack_schema(&self, group: u8, version: u64) -> bool {
+        if *self.view.cluster_version.borrow() == ClusterVersion::V1 {
+            // Its nodes send no statuses.
+            return false;
+        }
+        let statuses = self.topology.statuses();
+        let may_lack = |node: &NodeId| statuses.get(node).is_none_or(|status| status.schema < version);
+        let cluster = self.view.cluster.load();
+        cluster.topology.shards_in(protocol::Range::whole(group)).any(|(_, shard)| {
+            let replicas = &shard.latest().current;
+            replicas.voters().iter().filter(may_lack).count() >= protocol::quorum::slow_quorum(replicas.nodes.len())
+        })
+    }
+
     fn schema(&self) -> &SchemaBoard {
         &self.schema
     }

@@ -29,6 +29,9 @@ pub(crate) trait Services {
     /// Whether every member has stored this version of the schema.
     fn is_schema_everywhere(&self, version: u64) -> bool;
 
+    /// Whether a quorum of some shard of a replication group has not reported this version of the schema.
+    fn may_quorum_lack_schema(&self, group: u8, version: u64) -> bool;
+
     /// The node's schema, and the requests for a newer one.
     fn schema(&self) -> &SchemaBoard;
 
