@@ -201,13 +201,15 @@ async fn condition_applies_regardless_of_request_options() {
     cluster.finish();
 }
 
-/// Incrementing a null or missing value writes nothing and creates no row. The rest of the transaction still applies.
+/// Without `strict`, incrementing a null or missing value creates no row. The rest of the transaction still applies.
 #[tokio::test]
 async fn increment_of_a_missing_value_writes_nothing() {
     let mut cluster = Cluster::new("increment").await;
     let connection = cluster.first();
     let mut rest = 100;
     run(connection, Way::Query, &insert(1, "100")).await;
+    refused(connection, Way::Query, &in_transaction(&[set(1, "-= 5"), set(9, "+= 5")]), ErrorCode::Invalid).await;
+    run(connection, Way::Query, "ALTER TABLE bank.accounts WITH strict = false").await;
     for (absent, way) in
         [(None, Way::Query), (None, Way::Execute), (Some(None), Way::Query), (Some(None), Way::Execute)]
     {
