@@ -48,6 +48,7 @@ class Nodes(Cluster):
         super().__init__(box, box.reserve_ports())
         self.name, self.ids = name, range(1, count + 1)
         self.login: list[str] = []
+        self.version = 7
         self.config = f"--config={name}/cluster.toml"
         (box.dir / name / "keys").mkdir(parents=True)
         if like:
@@ -113,7 +114,8 @@ class Nodes(Cluster):
         self.box.run("node", self.config, "cancel", str(spare), "--yes")
 
     def is_ready(self, node: int) -> bool:
-        wanted = {"accordd_ready": 1, "accordd_cluster_version": 7, "accordd_link_connected": len(self.ids) - 1}
+        links = len(self.ids) - 1
+        wanted = {"accordd_ready": 1, "accordd_cluster_version": self.version, "accordd_link_connected": links}
         return all(self.metric(node, name) == value for name, value in wanted.items())
 
     def cql(self, text: str, *options: str) -> list[str]:

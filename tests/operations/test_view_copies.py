@@ -175,7 +175,9 @@ class ViewCopyTest(CaptureTest):
 
     def test_a_logged_batch_from_before_them_is_completed_in_them_too(self) -> None:
         # From cluster version 7 on, the index waits for the batch. A backup from before can still hold both.
-        old = self.fill(Nodes(self.box, "old", 3, '[quorum]\ntimeout = "60s"', cluster_keys="hold_version = 6").start())
+        old = Nodes(self.box, "old", 3, '[quorum]\ntimeout = "60s"', cluster_keys="hold_version = 6")
+        old.version = 6
+        self.fill(old.start())
         old.cql(f"""CREATE KEYSPACE q {replication(3)};
             CREATE TABLE q.t (p int PRIMARY KEY) WITH transactional_mode = 'off'""")
         old.kill(3)

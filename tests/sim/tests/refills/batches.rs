@@ -55,7 +55,8 @@ fn a_build_goes_on_once_a_stored_batch_has_ended_and_no_other_begins() {
         script.start(node);
     }
     script.wait();
-    assert_eq!(script.node(3).holders_of_batches_before(version), nodes(&[0, 1, 2]));
+    // Their replays have passed the batch to the fourth node.
+    assert_eq!(script.node(3).holders_of_batches_before(version), nodes(&[0, 1, 2, 3]));
     for host in &mut script.hosts {
         host.reaches_accord = true;
     }
