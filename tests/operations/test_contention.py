@@ -112,6 +112,9 @@ class LongTurnTest(OperationsTest):
         rival = self.connect("admin")
         # The driver rejects a request while the socket of its connection is full.
         writers = [self.connect("admin") for _ in range(12)]
+        for writer in writers:
+            # With timestamps, one role at one address is one client, whose late equal write counts as a resend.
+            writer.use_client_timestamp = False
         Transaction(self.connect("reader"), attempt=30).execute(COUNT)
         rival.execute("UPDATE counters SET n = 1 WHERE p = 0")
 

@@ -180,6 +180,9 @@ class DistanceTest(OperationsTest):
             rows = last.execute(SimpleStatement(f"SELECT p, b FROM k.{table}", consistency_level=ConsistencyLevel.ALL))
             self.assertEqual(dict(rows), dict(enumerate(values)))
 
+        # The threads stand for separate clients. With timestamps, a late equal write would count as a resend.
+        first.use_client_timestamp = False
+
         def bundles_take_the_fast_path_without_the_third_region() -> bool:
             before = nodes.paths(1)["fast"], nodes.metric(1, "accordd_bundles_total")
             with ThreadPoolExecutor(16) as pool:
