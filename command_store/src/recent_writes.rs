@@ -280,13 +280,16 @@ impl RecentWrites {
             return false;
         }
         let since = stamp.timestamp.saturating_sub(SPECULATION_MAX);
+        // Only Java, which sends an id, and gocql give each attempt a new timestamp.
+        let may_renew = stamp.sent_by == 0 || stamp.flags & Stamp::SYNCHRONOUS != 0;
         let own = Touches::of(touches);
         let recent = self.walk(chain).map(|(_, record)| record).take_while(|record| record.newest >= since);
         for record in recent.filter(|record| matches!(record.outcome, Outcome::Applied | Outcome::MaybeApplied)) {
             let lead = stamp.timestamp.saturating_sub(record.timestamp);
             let delay = (now - record.voted_at).0.saturating_sub(lead.unsigned_abs());
-            // No driver speculates on a write that has finished.
-            let may_be_attempt = (-SPECULATION_MAX..=record.took.0.cast_signed()).contains(&lead);
+            // A driver speculates until it has read the reply, which may have been as slow as this request.
+            let in_flight = record.took.0 + if may_renew { delay } else { 0 };
+            let may_be_attempt = (-SPECULATION_MAX..=in_flight.cast_signed()).contains(&lead);
             if record.digest == stamp.digest && may_be_attempt && delay > ATTEMPT_DELAY_MAX {
                 return true;
             }

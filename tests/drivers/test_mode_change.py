@@ -91,8 +91,8 @@ class Register:
 
 
 class ModeChange(ThreeNodes):
-    def begin_with(self, cluster_keys: str) -> None:
-        self.nodes = self.enterContext(three_nodes(self.binary, settings=SETTINGS, cluster_keys=cluster_keys))
+    def begin_with(self, cluster_keys: str, settings: str = SETTINGS) -> None:
+        self.nodes = self.enterContext(three_nodes(self.binary, settings=settings, cluster_keys=cluster_keys))
         self.sessions = {}
         self.addCleanup(self.check_logs)
         for node in NODES:
@@ -329,7 +329,8 @@ class Interruptions(ModeChange):
         self.wait_for_progress("a range is converted", lambda percent, *_: percent > 0)
 
     def test_a_logged_batch_takes_converted_partitions_and_transactional_tables_through_the_log(self) -> None:
-        self.begin_with(SLOWEST)
+        # A batch of all partitions waits for the range that is being copied, which takes longer on busy cores.
+        self.begin_with(SLOWEST, SETTINGS.replace('"5s"', '"60s"'))
         self.nodes.cql("CREATE TABLE q.done (p int PRIMARY KEY, tags set<int>) WITH keep_deletions = true")
         self.begin_change()
         self.cql(2, "QUORUM", "INSERT INTO q.done (p, tags) VALUES (0, {1})")

@@ -135,11 +135,11 @@ fn a_speculative_attempt_does_not_run_long_after_another() {
         assert_eq!(admit(&mut recent, 1, 50, &attempt(applied, Change::Assigns)), Ok(()));
         finish(&mut recent, 1, Outcome::Applied);
         assert_eq!(admit(&mut recent, 2, 210, &attempt(late, Change::Assigns)), REPEATED);
-        assert_eq!(
-            admit(&mut recent, 3, 900, &attempt(70, Change::Assigns)),
-            Ok(()),
-            "it was sent after the first had ended"
-        );
+        // These were sent after the first had ended, but perhaps before the driver had read the reply.
+        let [renewed] = attempt(70, Change::Assigns);
+        let of_python = Stamp { sent_by: renewed.sent_at, ..renewed.clone() };
+        assert_eq!(admit(&mut recent, 3, 900, &[renewed]), REPEATED);
+        assert_eq!(admit(&mut recent, 4, 900, &[of_python]), Ok(()));
     }
 }
 
