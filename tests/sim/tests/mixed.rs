@@ -34,7 +34,7 @@ fn unmet_pairs(summary: &Summary, has_capture: bool) -> Vec<String> {
 #[test]
 fn every_pair_of_features_meets() {
     // Some pairs are rare. Starting with seeds that have many only shortens the search.
-    let seeds = [35, 19, 52, 54, 25, 5, 27, 12].into_iter().chain(1..=100);
+    let seeds = [35, 19, 52, 54, 25, 5, 27, 12, 4, 7, 8, 11, 39].into_iter().chain(1..=100);
     assert_met(&mixed(&[]), seeds, |summary| unmet_pairs(summary, false));
 }
 
@@ -114,5 +114,6 @@ mod exhaustive {
 #[test]
 fn delegated_transactions_are_withdrawn_beside_the_other_features() {
     let expected = ["Delegated", "Withdrawal", "Undelegated"];
-    assert_met(&mixed(&[Feature::Bundles]), 1..=100, |summary| uncounted(summary, &expected));
+    // Starting with a seed that has them only shortens the search.
+    assert_met(&mixed(&[Feature::Bundles]), [13].into_iter().chain(1..=100), |summary| uncounted(summary, &expected));
 }
