@@ -45,9 +45,9 @@ const ATTEMPT_DELAY_MAX: u64 = 100_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     Unfinished,
-    /// It was invalidated, deferred or rejected.
+    /// The write was invalidated, deferred or rejected.
     NoEffect,
-    /// It has executed, but the store does not know its result.
+    /// The write has executed, but the store does not know its result.
     MaybeApplied,
     Applied,
 }

@@ -30,7 +30,7 @@ impl Written {
 /// How a write relates to a rival, in ascending order of strictness.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Rivalry {
-    /// They may run in either order, unless the older is a speculative attempt.
+    /// The writes may run in either order, unless the older is a speculative attempt.
     Concurrent,
     /// The older must run first.
     Overwrites,

@@ -24,11 +24,11 @@ pub enum ClusterRoles {
 /// What a node without logins does with a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AnonymousVerdict {
-    /// It serves the request.
+    /// The node serves the request.
     Serve,
-    /// It must first ask a quorum whether the cluster has roles.
+    /// The node must first ask a quorum whether the cluster has roles.
     Ask,
-    /// It refuses the request with [`LOGINS_ARE_MISSING`].
+    /// The node refuses the request with [`LOGINS_ARE_MISSING`].
     Refuse,
 }
 
