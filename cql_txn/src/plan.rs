@@ -334,6 +334,9 @@ pub(crate) struct PlanWrite<'a> {
     /// Whether its values beat the stored ones with the same timestamp and expiry, whatever their bytes (version 2, from
     /// cluster version 6). They have a TTL, so a second later they would anyway.
     pub(crate) renews: bool,
+    /// Whether a range deletion with `keeps_deletions` fails if its partition can retain no more (version 2, from cluster
+    /// version 7). Otherwise it deletes the rows, and warns.
+    pub(crate) needs_retention: bool,
     pub(crate) assignments: Vec<Assigned<'a>>,
 }
 

@@ -297,6 +297,9 @@ impl Template {
             if version >= ClusterVersion::V6 {
                 stored::mark_renewals(&mut writes, table_of);
             }
+            if version >= ClusterVersion::V7 {
+                stored::mark_retentions(&mut writes, table_of);
+            }
         }
         // A tie matters only beside a write without a timestamp, which need not beat the stored data.
         if filling.is_v2 && version >= ClusterVersion::V5 && !has_hardened && writes.iter().any(|of| of.shown.is_none())

@@ -46,7 +46,7 @@ fn conditions_combine_and_compare_references() {
         ("none.v != b.big", false),
         ("none.v != a.v", false),
         ("none.v + 1 IS NULL", true),
-        ("NOT none.v > 0", true),
+        ("NOT none.v > 0", false),
         ("b.v = 3 OR 1 / (b.v - 3) = 0", true),
     ] {
         let mut world = world();

@@ -138,12 +138,37 @@ fn a_kept_deletion_removes_values_from_the_future_and_yields_to_later_writes() {
     }
 }
 
-#[test]
-fn a_partition_with_the_most_range_deletions_still_deletes_and_warns() {
+fn with_the_most_range_deletions(version: ClusterVersion) -> World {
     let mut world = world(true);
+    world.version = version;
     world.ok("INSERT INTO t (p, c, v) VALUES (1, -5, 1)");
     let ranges = (0..10_000).map(|at| format!("DELETE FROM t WHERE p = 1 AND c > {} AND c < {};", 3 * at, 3 * at + 2));
     assert!(world.ok(&format!("BEGIN BATCH {} APPLY BATCH", String::from_iter(ranges))).warnings.is_empty());
+    world
+}
+
+#[test]
+fn a_range_deletion_that_cannot_be_retained_fails_and_each_remedy_works() {
+    let range = "DELETE FROM t WHERE p = 1 AND c < 0";
+    let remedies: [&[&str]; 3] = [
+        &["DELETE FROM t WHERE p = 1 AND c = -5"],
+        &["DELETE FROM t WHERE p = 1"],
+        &["ALTER TABLE t WITH keep_deletions = false", range],
+    ];
+    for remedy in remedies {
+        let mut world = with_the_most_range_deletions(ClusterVersion::V7);
+        assert!(world.error(range).message.contains("already retains 10000 range deletions"));
+        assert_eq!(world.rows_of(READ).len(), 1);
+        for text in remedy {
+            world.ok(text);
+        }
+        assert!(world.rows_of(READ).is_empty(), "{remedy:?}");
+    }
+}
+
+#[test]
+fn a_plan_of_version_6_deletes_a_range_that_it_cannot_retain_and_warns() {
+    let mut world = with_the_most_range_deletions(ClusterVersion::V6);
     let warnings = world.ok("DELETE FROM t WHERE p = 1 AND c < 0").warnings;
     assert!(matches!(&warnings[..], [warning] if warning.contains("not kept")), "{warnings:?}");
     assert!(world.rows_of(READ).is_empty());

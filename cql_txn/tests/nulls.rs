@@ -23,11 +23,11 @@ fn has_applied(world: &mut World) -> bool {
 }
 
 #[test]
-fn an_inequality_with_null_is_false_in_a_transaction() {
+fn neither_a_comparison_with_null_nor_its_negation_holds_in_a_transaction() {
     for (condition, holds) in [
         ("a.w != a.w", false),
         ("none.v + 1 != a.w", false),
-        ("NOT a.s != none.s", true),
+        ("NOT a.s != none.s", false),
         ("a.w != a.w OR a.v = 10", true),
         ("a.v != a.v", false),
         ("a.w != a.v", false),
@@ -39,7 +39,15 @@ fn an_inequality_with_null_is_false_in_a_transaction() {
         ("a.v + 1 != (int) null", false),
         ("none.v + 1 != 1", false),
         ("a.s != {1}", false),
-        ("NOT none.v = 1", true),
+        ("NOT none.v = 1", false),
+        ("NOT a.v = 1", true),
+        ("NOT NOT none.v != 1", false),
+        ("none.v NOT IN (1, 2)", false),
+        ("a.v NOT IN (1, 2)", true),
+        ("a.v NOT IN (1, a.w)", false),
+        ("NOT (none.v = 1 OR a.v = 0)", false),
+        ("NOT (none.v = 1 AND a.v = 0)", true),
+        ("a.s NOT CONTAINS 1", true),
         ("none.v != 1 OR a.v = 0", false),
         ("none.v IS NULL OR none.v != 1", true),
     ] {

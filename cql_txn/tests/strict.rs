@@ -495,3 +495,21 @@ fn the_formats_of_the_rules_are_pinned() {
     }
     assert_eq!(lines.concat(), std::fs::read_to_string(path).unwrap());
 }
+
+#[test]
+fn an_unset_amount_fails_a_transfer_but_not_an_increment_of_a_counter() {
+    let mut world = world();
+    let values = [cql_txn::Value::Bytes(&[0, 0, 0, 1]), cql_txn::Value::NotSet];
+    let transfer = |table| {
+        format!(
+            "BEGIN TRANSACTION UPDATE {table} SET i -= ? WHERE p = 2; UPDATE {table} SET i += ? WHERE p = 3; \
+             COMMIT TRANSACTION"
+        )
+    };
+    assert!(world.run(&transfer("s"), &values).unwrap_err().message.contains("an unset value cannot be added"));
+    world.run(&transfer("o"), &values).unwrap();
+    for (table, debited) in [("s", i32::MAX), ("o", i32::MAX - 1)] {
+        assert_eq!(world.rows_of(&format!("SELECT i FROM {table} WHERE p = 2")), [[debited.to_string()]]);
+    }
+    world.run("UPDATE sn SET c += ? WHERE p = 3", &values[1..]).unwrap();
+}

@@ -6,6 +6,7 @@ use protocol::ClusterVersion;
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
 use crate::caveat::Caveat;
+use crate::overflow::OnOverflow;
 use crate::plan::{Op, StatementLogic, TIME_TO_LIVE, WriteKind};
 use crate::template::{
     AssignmentUse, ConditionUse, OperandUse, PartUse, ReadUse, ReferenceUse, Source, TestUse, Times, WriteUse,
@@ -351,7 +352,16 @@ impl Binder<'_> {
 
     fn set(&self, table: usize, column: usize, operand: OperandUse, at: At) -> AssignmentUse {
         let is_static = self.tables[table].is_static(column);
-        AssignmentUse { column, op: Op::Set, operand, read: None, is_static, part: PartUse::Whole, at }
+        AssignmentUse {
+            column,
+            op: Op::Set,
+            operand,
+            read: None,
+            is_static,
+            needs_operand: false,
+            part: PartUse::Whole,
+            at,
+        }
     }
 
     fn assignment(&mut self, table: usize, restricted: &Restricted, of: &Assignment) -> Result<AssignmentUse, Error> {
@@ -423,7 +433,9 @@ impl Binder<'_> {
         };
         let read = Some(self.old_value(table, restricted, column));
         let is_static = self.tables[table].is_static(column);
-        Ok(AssignmentUse { column, op, operand, read, is_static, part: PartUse::Whole, at })
+        // Cassandra skips the unset increment of a counter, and programs rely on that.
+        let needs_operand = is_number(&ty) && ty != Type::Counter && self.rule_of(table) == OnOverflow::Fail;
+        Ok(AssignmentUse { column, op, operand, read, is_static, needs_operand, part: PartUse::Whole, at })
     }
 
     /// Assigns an element or field, or removes it if `operand` is null.
@@ -445,7 +457,7 @@ impl Binder<'_> {
 
         let read = Some(self.old_value(table, restricted, column));
         let is_static = self.tables[table].is_static(column);
-        Ok(AssignmentUse { column, op: Op::Put, operand, read, is_static, part, at: name.at })
+        Ok(AssignmentUse { column, op: Op::Put, operand, read, is_static, needs_operand: false, part, at: name.at })
     }
 
     /// Adds the read of the column's old value, and returns its index.

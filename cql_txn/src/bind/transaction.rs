@@ -54,7 +54,7 @@ impl<'a> Binder<'a> {
         let mut conditions = Vec::new();
         self.steps(&of.body, &mut conditions)?;
         for (branch, condition) in conditions {
-            let expr = self.in_scope(Scope::References, |binder| binder.condition(condition))?;
+            let expr = self.in_scope(Scope::References, |binder| binder.condition(condition, false))?;
             self.template.logic.plan.branches[branch].condition = Some(self.logic_value(expr, of.at)?);
         }
         Ok(result)
@@ -146,17 +146,19 @@ impl<'a> Binder<'a> {
         has_statics && rows.prefix.is_empty() && rows.bounds.is_empty()
     }
 
-    fn condition(&mut self, condition: &Condition) -> Result<Expr, Error> {
-        let (function, parts) = match condition {
-            Condition::All(parts) => (Builtin::All, &parts[..]),
-            Condition::Any(parts) => (Builtin::Any, &parts[..]),
-            Condition::Not(inner) => (Builtin::Not, std::slice::from_ref(&**inner)),
-            Condition::Test(left, test) => return self.test(left, test),
+    /// `is_negated` says that the condition is under an odd number of NOTs.
+    fn condition(&mut self, condition: &Condition, is_negated: bool) -> Result<Expr, Error> {
+        let (function, parts, is_negated) = match condition {
+            Condition::All(parts) => (Builtin::All, &parts[..], is_negated),
+            Condition::Any(parts) => (Builtin::Any, &parts[..], is_negated),
+            Condition::Not(inner) => (Builtin::Not, std::slice::from_ref(&**inner), !is_negated),
+            Condition::Test(left, test) => return self.test(left, test, is_negated),
         };
-        Ok(Expr::Call(function, parts.iter().map(|part| self.condition(part)).collect::<Result<_, _>>()?))
+        let parts = parts.iter().map(|part| self.condition(part, is_negated));
+        Ok(Expr::Call(function, parts.collect::<Result<_, _>>()?))
     }
 
-    fn test(&mut self, left: &Term, test: &ConditionTest) -> Result<Expr, Error> {
+    fn test(&mut self, left: &Term, test: &ConditionTest, is_negated: bool) -> Result<Expr, Error> {
         match test {
             ConditionTest::Null | ConditionTest::NotNull => {
                 let value = match self.plain_reference(unbracketed(left)) {
@@ -173,12 +175,12 @@ impl<'a> Binder<'a> {
                 let (at, right) = (right.at, self.other_side(&spec, right)?);
                 let ty = comparable(&left.ty, &right.ty, at)?;
                 let sides = [left, right].map(|side| if is_number(&ty) { side.converted(&ty) } else { side });
-                Ok(compared(comparison, ty, sides.map(|side| side.expr)))
+                Ok(compared(Builtin::Compare(comparison, ty), sides.map(|side| side.expr).into(), is_negated))
             }
             ConditionTest::In(terms) => {
                 let (left, spec) = self.tested(left)?;
                 let others = terms.iter().map(|term| self.not_null(&spec, term)).collect::<Result<Vec<_>, _>>()?;
-                Ok(Expr::Call(Builtin::In(left.ty), [vec![left.expr], others].concat()))
+                Ok(compared(Builtin::In(left.ty), [vec![left.expr], others].concat(), is_negated))
             }
             ConditionTest::Contains(term) | ConditionTest::ContainsKey(term) => {
                 let (is_key, (left, spec)) = (matches!(test, ConditionTest::ContainsKey(_)), self.tested(left)?);
@@ -241,18 +243,22 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// The test of two values of type `ty`, which is false if either is null.
-fn compared(comparison: Comparison, ty: Type, sides: [Expr; 2]) -> Expr {
-    if comparison != Comparison::Ne {
-        return Expr::Call(Builtin::Compare(comparison, ty), sides.into());
+/// A comparison or `IN` of `sides`. As in SQL, a null lets neither it nor its negation hold.
+///
+/// Plans have only true and false. Under a NOT, a test of a null is therefore true, which makes the NOT false.
+fn compared(function: Builtin, sides: Vec<Expr>, is_negated: bool) -> Expr {
+    // A plan's `!=` is true for null, and must stay so for the plans that releases have stored.
+    let holds_for_null = matches!(function, Builtin::Compare(Comparison::Ne, _));
+    if !holds_for_null && !is_negated {
+        return Expr::Call(function, sides);
     }
-    // A plan's `!=` is true for null, and must stay so for the plans that releases have stored. It comes first, so that
-    // both sides are evaluated, as in the other comparisons.
-    let mut tests = vec![Expr::Call(Builtin::Compare(comparison, ty), sides.to_vec())];
+    // The function comes first, so that all sides are evaluated, as in the other cases.
+    let mut tests = vec![Expr::Call(function, sides.clone())];
     for side in sides.into_iter().filter(|side| !matches!(side, Expr::Constant(Some(_)))) {
-        tests.push(Expr::Call(Builtin::Not, vec![Expr::Call(Builtin::IsNull, vec![side])]));
+        let is_null = Expr::Call(Builtin::IsNull, vec![side]);
+        tests.push(if is_negated { is_null } else { Expr::Call(Builtin::Not, vec![is_null]) });
     }
-    Expr::Call(Builtin::All, tests)
+    Expr::Call(if is_negated { Builtin::Any } else { Builtin::All }, tests)
 }
 
 /// The type in which two values are compared.

@@ -325,7 +325,7 @@ impl<'a> Context<'a> {
             _ => return None,
         };
         let clustering = Cow::Borrowed(from.bytes()?);
-        let times = from.u8().filter(|times| *times <= if self.is_v2() { 127 } else { 3 })?;
+        let times = from.u8().filter(|times| self.is_v2() || *times <= 3)?;
         let shown = if times & 1 != 0 { Some(from.u64()? as i64) } else { None };
         let ttl = if times & 2 != 0 { Some(from.u32()?) } else { None };
         let grace = if times & 4 != 0 { Some(from.u32()?) } else { None };
@@ -334,6 +334,7 @@ impl<'a> Context<'a> {
         let keeps_overwrites = times & 16 != 0;
         let wins_ties = times & 32 != 0;
         let renews = times & 64 != 0;
+        let needs_retention = times & 128 != 0;
         Some(PlanWrite {
             key,
             kind,
@@ -345,6 +346,7 @@ impl<'a> Context<'a> {
             keeps_overwrites,
             wins_ties,
             renews,
+            needs_retention,
             assignments,
         })
     }

@@ -255,7 +255,8 @@ impl PlanWrite<'_> {
                 | u8::from(self.keeps_deletions) << 3
                 | u8::from(self.keeps_overwrites) << 4
                 | u8::from(self.wins_ties) << 5
-                | u8::from(self.renews) << 6,
+                | u8::from(self.renews) << 6
+                | u8::from(self.needs_retention) << 7,
         );
         put_some(out, self.shown.map(i64::to_be_bytes).as_ref());
         put_some(out, self.ttl.map(u32::to_be_bytes).as_ref());

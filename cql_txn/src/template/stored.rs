@@ -88,6 +88,14 @@ pub(super) fn mark_renewals<'t>(writes: &mut [PlanWrite<'_>], table_of: impl Fn(
     }
 }
 
+/// Sets [`PlanWrite::needs_retention`]. A quorum table ignores it, as it does a renewal.
+pub(super) fn mark_retentions<'t>(writes: &mut [PlanWrite<'_>], table_of: impl Fn(usize) -> &'t TableUse) {
+    for write in writes.iter_mut().filter(|write| matches!(write.kind, WriteKind::DeleteFound(_))) {
+        let is_routable = write.shown.is_none() && table_of(write.key).storage == Storage::Quorum;
+        write.needs_retention = write.keeps_deletions || is_routable;
+    }
+}
+
 fn read<'v>(key: usize, slices: Slices<'v>, mode: ReadMode, columns: &[u16]) -> Read<'v> {
     Read { key, slices, limit: None, backwards: false, mode, budget: None, columns: Columns::of(columns) }
 }

@@ -46,6 +46,8 @@ pub(crate) struct AssignmentUse {
     pub(crate) read: Option<usize>,
     /// The old value of a static column is read once per partition instead of once per row.
     pub(crate) is_static: bool,
+    /// Whether an unset operand is an error. Skipping the credit of a transfer would commit its debit alone.
+    pub(crate) needs_operand: bool,
     pub(crate) part: PartUse,
     pub(crate) at: At,
 }
@@ -108,6 +110,7 @@ impl WriteUse {
                     keeps_overwrites: filling.is_v2 && filling.keeps_overwrites && ttl.is_some(),
                     wins_ties: false,
                     renews: false,
+                    needs_retention: false,
                     assignments,
                 });
             }
@@ -199,6 +202,10 @@ impl AssignmentUse {
             },
             OperandUse::Value(source) => match self.operand_value(source, filling)? {
                 Filled::Bytes(bytes) => PlanValue::Bytes(bytes),
+                Filled::NotSet if self.needs_operand => {
+                    let message = "an unset value cannot be added or subtracted on a strict table; bind it, or bind 0";
+                    return Err(Error::invalid(self.at, message));
+                }
                 Filled::NotSet if filling.is_strict => return self.part.fill(filling, self.at).map(|_| None),
                 Filled::NotSet => return Ok(None),
                 Filled::Null if matches!(self.op, Op::Set | Op::Put | Op::Delete) => PlanValue::Null,

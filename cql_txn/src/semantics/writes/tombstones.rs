@@ -119,11 +119,18 @@ impl<'p> Building<'p> {
 
     /// Refuses a further retained tombstone in a full header, unless it supersedes all others.
     fn check_retained(&self, write: &PlanWrite<'_>, stored: &Stored<'_>) -> Result<(), Error> {
-        let Some((timestamp, newest)) = write.shown.zip(stored.full.get(&write.key)) else { return Ok(()) };
+        let Some(newest) = stored.full.get(&write.key) else { return Ok(()) };
+        let table = &self.plan.tables[self.plan.steps.keys[write.key].table].name;
+        if write.needs_retention {
+            return Err(invalid(format!(
+                "this partition of {table} already retains {RETAINED_MAX} range deletions; delete rows by their full \
+                 key, wait for the table's gc_grace_seconds, or set keep_deletions = false"
+            )));
+        }
+        let Some(timestamp) = write.shown else { return Ok(()) };
         if write.kind == WriteKind::DeleteRow || write.kind == WriteKind::DeletePartition && timestamp >= *newest {
             return Ok(());
         }
-        let table = &self.plan.tables[self.plan.steps.keys[write.key].table].name;
         Err(invalid(format!(
             "this partition of {table} already retains {RETAINED_MAX} range deletions with USING TIMESTAMP; \
              delete without the timestamp, or wait for the table's gc_grace_seconds"

@@ -71,8 +71,9 @@ impl<'r> Run<'r> {
                     for branch in branches {
                         let condition = branch.condition.as_ref();
                         let is_taken = condition
-                            .map_or(Ok(true), |of| self.holds(of, Unequal::False, self.rule_of_condition(of)))?;
-                        relies_on_null |= condition.map_or(Ok(true), |of| self.holds(of, Unequal::True, Rule::Ignore))
+                            .map_or(Ok(true), |of| self.holds(of, false, Unequal::False, self.rule_of_condition(of)))?;
+                        relies_on_null |= condition
+                            .map_or(Ok(true), |of| self.holds(of, false, Unequal::True, Rule::Ignore))
                             != Ok(is_taken);
                         if is_taken {
                             taken.push(number);
@@ -152,41 +153,34 @@ impl<'r> Run<'r> {
         }
     }
 
-    /// AND and OR stop at the first part that decides them, so a later part cannot overflow.
-    fn holds(&self, of: &Condition, unequal: Unequal, rule: Rule) -> Result<bool, Stop> {
+    /// AND and OR stop at the first part that decides them, so a later part cannot overflow. Under an odd number of NOTs
+    /// a comparison with null counts as true, so that it helps no condition to hold.
+    fn holds(&self, of: &Condition, is_negated: bool, unequal: Unequal, rule: Rule) -> Result<bool, Stop> {
         let has = |all: &[Condition], wanted: bool| {
-            all.iter().try_fold(false, |found, of| Ok(found || self.holds(of, unequal, rule)? == wanted))
+            all.iter().try_fold(false, |found, of| Ok(found || self.holds(of, is_negated, unequal, rule)? == wanted))
         };
         match of {
             Condition::All(all) => Ok(!has(all, false)?),
             Condition::Any(all) => has(all, true),
-            Condition::Not(inner) => Ok(!self.holds(inner, unequal, rule)?),
+            Condition::Not(inner) => Ok(!self.holds(inner, !is_negated, unequal, rule)?),
             Condition::Test(term, ConditionTest::Null) => self.is_null(term, rule),
             Condition::Test(term, ConditionTest::NotNull) => Ok(!self.is_null(term, rule)?),
             Condition::Test(left, ConditionTest::Compare(comparison, right)) => {
-                self.compares(left, *comparison, right, unequal, rule)
+                let of_null = is_negated || (unequal == Unequal::True && *comparison == Comparison::Ne);
+                Ok(self.compares(left, *comparison, right, rule)?.unwrap_or(of_null))
             }
             Condition::Test(left, ConditionTest::In(terms)) => terms.iter().try_fold(false, |found, right| {
-                Ok(found || self.compares(left, Comparison::Eq, right, unequal, rule)?)
+                Ok(found || self.compares(left, Comparison::Eq, right, rule)?.unwrap_or(is_negated))
             }),
             Condition::Test(..) => Err(Stop::Unsupported("this condition")),
         }
     }
 
-    /// A comparison with null is false, except for `!=` as `unequal` says.
-    fn compares(
-        &self,
-        left: &Term,
-        comparison: Comparison,
-        right: &Term,
-        unequal: Unequal,
-        rule: Rule,
-    ) -> Result<bool, Stop> {
+    /// `None` if a side is null.
+    fn compares(&self, left: &Term, comparison: Comparison, right: &Term, rule: Rule) -> Result<Option<bool>, Stop> {
         let ty = self.type_of(if left.reads_rows() { left } else { right })?;
-        Ok(match (self.evaluated(left, ty, rule)?, self.evaluated(right, ty, rule)?) {
-            (Some(left), Some(right)) => select::compare(comparison, left.cmp(&right)),
-            _ => unequal == Unequal::True && comparison == Comparison::Ne,
-        })
+        let sides = self.evaluated(left, ty, rule)?.zip(self.evaluated(right, ty, rule)?);
+        Ok(sides.map(|(left, right)| select::compare(comparison, left.cmp(&right))))
     }
 
     /// Evaluates the right-hand side of an assignment to `table` as a value of `ty`.
