@@ -96,6 +96,12 @@ class DefaultsTest(OperationsTest):
             for command in ("serve", "check-config"):
                 self.assert_fails(2, "no logins.*allow_anonymous", command, f"--config={file}", "--node=1")
         self.assertFalse((self.box.dir / "c/data").exists())
+        logins = f'{text}[auth]\nenabled = true\nsuperuser_password_file = "admin.password"\n'
+        file.write_text(logins)
+        for command in ("serve", "check-config"):
+            self.assert_fails(2, "unencrypted.*allow_cleartext", command, f"--config={file}", "--node=1")
+        file.write_text(f"{logins}allow_cleartext = true")
+        self.box.run("check-config", f"--config={file}", "--node=1")
         file.write_text(f"{text}[auth]\nallow_anonymous = true")
         nodes.start().cql(SCHEMA)
         port = nodes.metrics_port(1)

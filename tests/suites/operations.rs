@@ -337,6 +337,7 @@ python_tests! { whole_transactions = "tests.operations.test_whole_transactions.W
 python_tests! { running_applications = "tests.operations.test_running_applications.RunningApplicationTest":
     a_request_is_recognised_whatever_the_order_of_its_maps_and_sets,
     a_prepared_statement_never_stores_a_value_as_another_type,
+    a_failed_start_and_its_end_reach_every_connection_of_a_driver,
     writes_are_refused_between_a_failed_start_and_its_end,
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
     for id in checked_nodes(&config) {
         if let Some(listen) = config.client_listen(NodeId(id)) {
-            config.auth.check_exposure(&listen)?;
+            config.check_exposure(&listen)?;
         }
     }
     let tls = check_tls(&config)?;

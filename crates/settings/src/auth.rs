@@ -2,7 +2,7 @@
 
 use super::problem::Problem;
 use super::units::{duration, size};
-use super::{Address, Error};
+use super::{Address, Config, Error, TlsMode};
 use access::password::COSTS;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -24,6 +24,7 @@ pub enum UnconfirmedRoles {
 pub struct AuthSection {
     pub enabled: bool,
     pub allow_anonymous: bool,
+    pub allow_cleartext: bool,
     pub ignore_roles: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub superuser_password_file: Option<PathBuf>,
@@ -49,6 +50,7 @@ impl Default for AuthSection {
         Self {
             enabled: false,
             allow_anonymous: false,
+            allow_cleartext: false,
             ignore_roles: false,
             superuser_password_file: None,
             max_staleness: Duration::from_secs(30),
@@ -63,22 +65,36 @@ impl Default for AuthSection {
     }
 }
 
-impl AuthSection {
-    /// Fails if other hosts could use a client port at `listen` without a login, unless the operator has allowed that.
+impl Config {
+    /// Fails if other hosts could use a client port at `listen` without a login, or could read passwords on the network,
+    /// unless the operator has allowed that.
     pub fn check_exposure(&self, listen: &Address) -> Result<(), Error> {
         let is_loopback = match listen {
             Address::Ip(address) => address.ip().to_canonical().is_loopback(),
             Address::Name(name, _) => name == "localhost",
         };
-        if self.enabled || self.allow_anonymous || is_loopback {
+        if is_loopback {
             return Ok(());
         }
-        Err(Error(format!(
-            "the client port {listen} has no logins, so any host that reaches it could read and drop all data; set \
-             [auth] enabled = true, or listen on loopback, or set [auth] allow_anonymous = true"
-        )))
+        if !self.auth.enabled && !self.auth.allow_anonymous {
+            return Err(Error(format!(
+                "the client port {listen} has no logins, so any host that reaches it could read and drop all data; set \
+                 [auth] enabled = true, or listen on loopback, or set [auth] allow_anonymous = true"
+            )));
+        }
+        let has_peers = self.cluster.nodes.len() > 1;
+        let is_cleartext = self.tls.clients == TlsMode::Off || (has_peers && self.tls.peers == TlsMode::Off);
+        if self.auth.enabled && is_cleartext && !self.auth.allow_cleartext {
+            return Err(Error(format!(
+                "the client port {listen} has logins, but passwords, their hashes and rows would cross the network \
+                 unencrypted; set [tls] clients and peers to \"required\", or set [auth] allow_cleartext = true"
+            )));
+        }
+        Ok(())
     }
+}
 
+impl AuthSection {
     pub(super) fn validate(&self) -> Result<(), Problem> {
         let require = |holds, key, range: &str| match holds {
             true => Ok(()),

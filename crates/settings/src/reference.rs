@@ -419,6 +419,7 @@ const KEYS: &[Key] = &[
     key("timeouts", "drain", "Time that a stopping node waits for transactions in flight"),
     key("auth", "enabled", "Require clients to log in, and check their permissions"),
     key("auth", "allow_anonymous", "Without logins, start although the client port is not on loopback"),
+    key("auth", "allow_cleartext", "With logins, start without TLS although the client port is not on loopback"),
     key("auth", "ignore_roles", "Without logins, serve anyone although the cluster has roles"),
     optional(
         "auth",

@@ -33,9 +33,11 @@ impl Args {
         for entry in &stored.cluster.nodes {
             let mut config = shared.clone();
             config.auth.allow_anonymous |= self.allow_anonymous;
+            // A development cluster has no certificates, and the container image has no file in which to allow that.
+            config.auth.allow_cleartext = true;
             if let Some(listen) = self.listen.map(supported) {
                 let address = SocketAddr::new(listen, entry.client_address().port());
-                config.auth.check_exposure(&address.into()).map_err(|_| exposed(address))?;
+                config.check_exposure(&address.into()).map_err(|_| exposed(address))?;
                 config.client_port.listen = Some(address);
                 if config.metrics.address == MetricsSection::default().address {
                     config.metrics.address = listen.to_string();

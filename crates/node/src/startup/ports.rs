@@ -33,7 +33,7 @@ impl Port {
             return Err(Error::Failed(text));
         }
         if matches!(self, Self::Client) {
-            config.auth.check_exposure(&found.into())?;
+            config.check_exposure(&found.into())?;
         }
         Ok(found)
     }
