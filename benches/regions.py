@@ -10,6 +10,7 @@ import os
 import statistics
 import sys
 import time
+import uuid
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -52,11 +53,12 @@ class Client:
         self.prepared: dict[str, bytes] = {}
 
     async def execute(self, text: str, *values: int | bytes, custom: Mapping[str, bytes | None] | None = None) -> None:
-        """Runs a statement at QUORUM."""
+        """Runs a statement at QUORUM, with a timestamp as the drivers attach it."""
         if text not in self.prepared:
             self.prepared[text], _ = await self.connection.prepare(sized(text.encode()))
         bound = [LENGTH.pack(value) if isinstance(value, int) else value for value in values]
-        await self.connection.request(EXECUTE, self.prepared[text] + parameters(bound, 0, None), custom)
+        body = self.prepared[text] + parameters(bound, 0, None, time.time_ns() // 1000)
+        await self.connection.request(EXECUTE, body, custom)
 
     async def read_and_write(self, key: int) -> None:
         state: bytes | None = b""
@@ -116,7 +118,8 @@ class Trial:
 
     async def load(self, client_count: int) -> None:
         for node, clients in self.clients.items():
-            clients += [Client(await Connection.open(self.nodes.contact(node))) for _ in range(client_count)]
+            for _ in range(client_count):
+                clients.append(Client(await Connection.open(self.nodes.contact(node), client_id=str(uuid.uuid4()))))
         for text in (f"CREATE KEYSPACE k {self.nodes.replication()}", *TABLES):
             await self.clients[1][0].connection.query(text)
         for table in "tqu":

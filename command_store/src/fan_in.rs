@@ -246,7 +246,6 @@ fn merge_recover(a: RecoverOk, b: RecoverOk) -> RecoverOk {
         no_wait: high.no_wait.into_iter().chain(low.no_wait).collect(),
         coordinator_rejects: high.coordinator_rejects.union(&low.coordinator_rejects),
         outcome: high.outcome.or(low.outcome),
-        is_stamped: high.is_stamped || low.is_stamped,
     }
 }
 
@@ -501,7 +500,6 @@ mod tests {
             no_wait: vec![id(at)],
             coordinator_rejects: deps(token, &[at]),
             outcome: None,
-            is_stamped: false,
         }
     }
 

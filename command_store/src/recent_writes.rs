@@ -4,19 +4,22 @@
 //! A store votes for a write only if each rival that it has voted for is finished, and none of those that took effect is
 //! newer or a repeat. That suffices:
 //!
-//! 1. A write executes only with the votes of a majority of each shard, so some store has voted for both rivals.
+//! 1. A write executes only with the votes of a majority of each shard, so some store has voted for both rivals. Its
+//!    coordinator chooses a fast quorum with which that also holds for a recovery.
 //! 2. That store had applied the first when it voted for the second, so the second executes later.
 //! 3. It has then checked that the second is the newer one, and no repeat.
 //!
 //! The records are kept in memory only. A store that may lack one which matters casts no vote either, so the argument
-//! holds through restarts and evictions: it objects to a write that was sent before the loss, and takes an unfinished
-//! write without records for a rival of every write to its keys. An objection changes no state, and to consensus it is a
-//! lost message.
+//! holds through restarts and evictions: it objects to a write that is no newer than one that it has lost ([`clients`]), and
+//! takes an unfinished write without records for a rival of every write to its keys. An objection changes no state, and to
+//! consensus it is a lost message.
 
+mod clients;
 mod rivalry;
 #[cfg(test)]
 mod tests;
 
+use clients::Clients;
 use protocol::stamp::{Change, Objection, Stamp, Touch, Touches};
 use protocol::{Bytes, Micros, Size, TxnId, invariant};
 use rivalry::{Rivalry, Written};
@@ -31,9 +34,6 @@ const RETENTION: Micros = Micros::from_secs(20);
 /// The most records, and the most bytes of their touches. Together they take about 20 MiB.
 const RECORDS_MAX: Size = Size::new("recent writes", 1 << 17, 8);
 const TOUCH_BYTES_MAX: usize = 4 << 20;
-
-/// The most clients for which the store knows the newest evicted timestamp.
-const CLIENTS_MAX: Size = Size::new("clients with evicted writes", 4096, 1);
 
 /// How much earlier than the write itself another attempt of it can have been sent, as far as a store looks.
 const SPECULATION_MAX: i64 = 2_000_000;
@@ -110,12 +110,7 @@ pub(crate) struct RecentWrites {
     unfinished: FxHashMap<TxnId, Range<u64>>,
     /// The unfinished writes whose records a restart or an eviction may have taken.
     pub(crate) unrecorded: FxHashSet<TxnId>,
-    /// When the store voted for the newest evicted record.
-    evicted_through: Micros,
-    /// The highest evicted timestamp of each client.
-    evicted: FxHashMap<u64, i64>,
-    /// Like `evicted_through`, for the clients that are no longer in `evicted`.
-    lost_through: Micros,
+    pub(crate) clients: Clients,
 }
 
 impl RecentWrites {
@@ -190,7 +185,7 @@ impl RecentWrites {
 
     /// Checks one partition of a write. The records from the number `own` on are of earlier members of its bundle.
     fn judge(&self, stamp: &Stamp, partition: u64, touches: &[u8], own: u64, now: Micros) -> Result<(), Obstacle> {
-        if self.may_have_evicted_rival(stamp) {
+        if self.clients.may_have_lost_rival(stamp) {
             return Err(Obstacle::Objection(Objection::TooOld));
         }
         let Some(chain) = self.chains.get(&(stamp.client, partition)) else { return Ok(()) };
@@ -236,18 +231,6 @@ impl RecentWrites {
             (None, Some(number)) => Err(self.awaiting(number)),
             (None, None) => Ok(()),
         }
-    }
-
-    /// `sent_at` is only an estimate, so a write that seems to follow the eviction of a newer timestamp passes only if
-    /// it comes from another clock, as in [`is_of_another_clock`].
-    fn may_have_evicted_rival(&self, stamp: &Stamp) -> bool {
-        let sent_at = Micros(stamp.sent_at);
-        let is_rival = |newest: &i64| {
-            let lead = Micros(newest.abs_diff(stamp.timestamp)) + (sent_at - self.evicted_through);
-            *newest >= stamp.timestamp && (sent_at < self.evicted_through || lead < RETENTION)
-        };
-        let may_be_near = sent_at < self.evicted_through + RETENTION;
-        sent_at < self.lost_through || (may_be_near && self.evicted.get(&stamp.client).is_some_and(is_rival))
     }
 
     /// A write with the timestamp of one that has been applied may be a new one from a clock that stands still.
@@ -369,7 +352,7 @@ impl RecentWrites {
             self.first += 1;
             self.touch_bytes -= record.touches.len();
             if record.outcome != Outcome::NoEffect {
-                self.note_evicted(&record);
+                self.clients.lose(record.client, record.timestamp, record.voted_at);
             }
         }
         if had_unfinished {
@@ -377,17 +360,8 @@ impl RecentWrites {
             self.unrecorded.extend(evicted.map(|(id, _)| *id));
             self.unfinished.retain(|_, numbers| numbers.end > self.first);
         }
+        self.clients.tidy(now);
         invariant!(self.chains.len() <= self.records.len(), "each chain has a record");
-    }
-
-    fn note_evicted(&mut self, record: &Record) {
-        if self.evicted.len() >= CLIENTS_MAX.get() && !self.evicted.contains_key(&record.client) {
-            self.evicted.clear();
-            self.lost_through = self.evicted_through;
-        }
-        self.evicted_through = self.evicted_through.max(record.voted_at);
-        let newest = self.evicted.entry(record.client).or_insert(i64::MIN);
-        *newest = record.timestamp.max(*newest);
     }
 }
 

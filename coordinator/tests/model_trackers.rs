@@ -33,7 +33,7 @@ impl Group {
     /// The fast quorum size, computed independently of `protocol::quorum`.
     fn fast_quorum(&self, kind: FastPathKind) -> usize {
         let d: i64 = match kind {
-            FastPathKind::Unoptimised => 1,
+            FastPathKind::Unoptimised | FastPathKind::Unanimous => 1,
             FastPathKind::PrivilegedWithoutDeps => 0,
             FastPathKind::PrivilegedWithDeps => -1,
         };

@@ -17,7 +17,7 @@ ERROR, STARTUP, QUERY, PREPARE, EXECUTE, BATCH, AUTH_RESPONSE = 0x00, 0x01, 0x07
 VOID, ROWS = 1, 2
 QUORUM = 4
 HAS_CUSTOM_PAYLOAD, HAS_WARNINGS = 0x04, 0x08
-HAS_VALUES, HAS_PAGE_SIZE, HAS_PAGING_STATE = 0x01, 0x04, 0x08
+HAS_VALUES, HAS_PAGE_SIZE, HAS_PAGING_STATE, HAS_TIMESTAMP = 0x01, 0x04, 0x08, 0x20
 ONE_TABLE, MORE_PAGES = 0x01, 0x02
 HEADER = struct.Struct(">BBhBi")
 LENGTH = struct.Struct(">i")
@@ -119,7 +119,9 @@ class Body:
         return tuple(specs)
 
 
-def parameters(values: Sequence[Bound], page_size: int, paging_state: bytes | None) -> bytes:
+def parameters(
+    values: Sequence[Bound], page_size: int, paging_state: bytes | None, timestamp: int | None = None
+) -> bytes:
     flags, tail = 0, b""
     if values:
         flags |= HAS_VALUES
@@ -130,6 +132,9 @@ def parameters(values: Sequence[Bound], page_size: int, paging_state: bytes | No
     if paging_state is not None:
         flags |= HAS_PAGING_STATE
         tail += sized(paging_state)
+    if timestamp is not None:
+        flags |= HAS_TIMESTAMP
+        tail += struct.pack(">q", timestamp)
     return struct.pack(">HB", QUORUM, flags) + tail
 
 
@@ -145,12 +150,14 @@ class Connection:
         self.custom_payload: dict[str, bytes | None] = {}
 
     @classmethod
-    async def open(cls, contact: str, login: Login | None = None) -> "Connection":
+    async def open(cls, contact: str, login: Login | None = None, client_id: str = "") -> "Connection":
         """Uses `login` if the server asks for one."""
         host, _, port = contact.rpartition(":")
         connection = cls(*await asyncio.open_connection(host, int(port)))
+        options = {"CQL_VERSION": "3.0.0"} | ({"CLIENT_ID": client_id} if client_id else {})
+        entries = (short_sized(key.encode()) + short_sized(value.encode()) for key, value in options.items())
         try:
-            reply = await connection.request(STARTUP, b"\0\1" + short_sized(b"CQL_VERSION") + short_sized(b"3.0.0"))
+            reply = await connection.request(STARTUP, struct.pack(">H", len(options)) + b"".join(entries))
             # READY has no body, and AUTHENTICATE names the authenticator.
             if reply.data and login:
                 await connection.request(AUTH_RESPONSE, sized(f"\0{login.role}\0{login.password}".encode()))

@@ -180,13 +180,10 @@ class DistanceTest(OperationsTest):
             rows = last.execute(SimpleStatement(f"SELECT p, b FROM k.{table}", consistency_level=ConsistencyLevel.ALL))
             self.assertEqual(dict(rows), dict(enumerate(values)))
 
-        # The threads stand for separate clients. With timestamps, a late equal write would count as a resend.
-        first.use_client_timestamp = False
-
         def bundles_take_the_fast_path_without_the_third_region() -> bool:
             before = nodes.paths(1)["fast"], nodes.metric(1, "accordd_bundles_total")
             with ThreadPoolExecutor(16) as pool:
-                list(pool.map(first.execute, ["UPDATE k.t SET b = 0x WHERE p = 100"] * 32))
+                list(pool.map(first.execute, ["UPDATE k.t SET w += 1 WHERE p = 9 IF EXISTS"] * 32))
             return nodes.paths(1)["fast"] >= before[0] + 32 and nodes.metric(1, "accordd_bundles_total") > before[1]
 
         self.box.run("dev", "cut", "c")

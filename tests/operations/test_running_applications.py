@@ -1,12 +1,14 @@
 """What a plain driver sends in good faith, and must not take effect twice or with another meaning."""
 
 from cassandra import InvalidRequest
-from cassandra.cluster import Session
+from cassandra.cluster import ExecutionProfile, NoHostAvailable, Session
+from cassandra.policies import RoundRobinPolicy
 from cassandra.protocol import SyntaxException
 from cassandra.query import BatchStatement
 from cassandra.util import OrderedMap
 
-from .support import Nodes, replication
+from .driver import connect
+from .support import TIMEOUT_S, Nodes, replication
 from .test_snapshots import SnapshotClients
 
 
@@ -60,10 +62,24 @@ class RunningApplicationTest(SnapshotClients):
         starts = ("START TRANSACTION;", "BEGIN;", "begin read only", "BEGIN ISOLATION LEVEL SERIALIZABLE")
         for start, end in zip(starts, 2 * ("ROLLBACK;", "COMMIT"), strict=True):
             session.execute("INSERT INTO k.t (p) VALUES (1)")
-            self.assertRaises((InvalidRequest, SyntaxException), session.execute, start)
+            advice = "accord.transaction.*COMMIT TRANSACTION" if start.endswith(";") else ""
+            self.assertRaisesRegex((InvalidRequest, SyntaxException), advice, session.execute, start)
             for write in writes:
                 self.assertRaisesRegex(InvalidRequest, "send ROLLBACK", session.execute, write)
             self.assertEqual(session.execute("SELECT p FROM k.t").all(), [(1,)])
             self.assertRaisesRegex(InvalidRequest, "no transaction is open", session.execute, end)
         session.execute(delete)
         self.assertEqual(session.execute("SELECT p FROM k.t").all(), [])
+
+    def test_a_failed_start_and_its_end_reach_every_connection_of_a_driver(self) -> None:
+        nodes = Nodes(self.box, "cluster", 3).start()
+        nodes.cql(f"CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.t (p int PRIMARY KEY)")
+        session = connect(self, nodes.client_port(1), ExecutionProfile(RoundRobinPolicy(), request_timeout=TIMEOUT_S))
+        inserts = [f"INSERT INTO k.t (p) VALUES ({p})" for p in range(3)]
+        for start in ("START TRANSACTION", "BEGIN ISOLATION LEVEL SERIALIZABLE"):
+            self.assertRaises(NoHostAvailable, session.execute, start)
+            for insert in inserts:
+                self.assertRaisesRegex(InvalidRequest, "send ROLLBACK", session.execute, insert)
+            self.assertRaisesRegex(NoHostAvailable, "no transaction is open", session.execute, "ROLLBACK")
+            for insert in inserts:
+                session.execute(insert)

@@ -255,7 +255,7 @@ class ViewTest(OperationsTest):
         for text in ("START TRANSACTION", "DELETE FROM k.t WHERE p = 1"):
             payload = admin.execute(text, custom_payload=payload).response_future.custom_payload
         self.assertRaises(Unauthorized, app.execute, "COMMIT", custom_payload=payload)
-        self.assertRaisesRegex(InvalidRequest, "no transaction is open", admin.execute, "START TRANSACTION")
+        self.assertRaisesRegex(NoHostAvailable, "no transaction is open", admin.execute, "START TRANSACTION")
         self.assertRaisesRegex(InvalidRequest, "damaged", admin.execute, "COMMIT", custom_payload={STATE: b"x"})
         admin.execute("COMMIT", custom_payload=payload)
         self.assertEqual(nodes.cql("SELECT p FROM k.by_g"), ["2"])

@@ -93,7 +93,6 @@ impl<H: Hooks> CommandStore<H> {
             no_wait: evidence.no_wait,
             coordinator_rejects: to_deps(evidence.coordinator_rejects),
             outcome: command.outcome().cloned(),
-            is_stamped: self.stamps.recent.is_unfinished(id),
         }
     }
 

@@ -45,6 +45,9 @@ impl<H: Hooks> Replay<H> {
         let store = &mut self.store;
         if id.kind().is_sync_point() {
             store.watermarks.fold(diff);
+            if !store.hooks.mutant(Mutant::RestartKeepsRivals) {
+                store.stamps.recent.clients.fold(diff);
+            }
             return Ok(());
         }
         if diff.is_dangling() {

@@ -6,6 +6,7 @@
 //! them all; replay does not even repeat the writes of a durable one.
 
 use super::{CommandStore, StoreInput, Turn};
+use crate::watermarks;
 use protocol::{Cardinality, Domain, Hlc, Hooks, TxnId, TxnKind, TxnShape};
 
 impl<H: Hooks> CommandStore<H> {
@@ -45,6 +46,9 @@ impl<H: Hooks> CommandStore<H> {
         for diff in self.watermarks.to_diffs(&self.config.topology) {
             let bound = diff.execute_at.unwrap_or_default();
             turn.out.append(TxnId::new(bound.epoch(), bound.hlc(), self.config.node, shape), diff);
+        }
+        for diff in self.stamps.recent.clients.to_diffs(turn.now.wall) {
+            turn.out.append(watermarks::record_id(self.config.node, Hlc(turn.now.wall.0)), diff);
         }
     }
 }

@@ -5,6 +5,7 @@
 
 use super::{CommandStore, ReplyTo, Turn};
 use crate::recent_writes::{Obstacle, Outcome, RecentWrites};
+use crate::watermarks;
 use protocol::message::{PreAccept, ReplyVerb, Request, Verb};
 use protocol::stamp::{Objection, Stamp, partition_id};
 use protocol::{
@@ -65,7 +66,12 @@ impl<H: Hooks> CommandStore<H> {
             self.stamps.recent.admit(id, &pre_accept.stamps, owns, turn.now.wall)
         };
         let objection = match admitted {
-            Ok(()) => return Some(pre_accept),
+            Ok(()) => {
+                if let Some(diff) = self.stamps.recent.clients.reserve(&pre_accept.stamps, turn.now.wall) {
+                    turn.out.append(watermarks::record_id(self.config.node, id.hlc()), diff);
+                }
+                return Some(pre_accept);
+            }
             Err(Obstacle::Objection(_)) if self.hooks.mutant(Mutant::AppliedRivalIgnored) => return Some(pre_accept),
             Err(Obstacle::Awaits(_)) if self.hooks.mutant(Mutant::UnfinishedRivalIgnored) => return Some(pre_accept),
             Err(Obstacle::Awaits(rival)) if rival < id && self.stamps.held.len() < HELD_MAX => {

@@ -1,3 +1,4 @@
+use super::clients::CLIENTS_MAX;
 use super::*;
 use protocol::stamp::Extent;
 use protocol::{Epoch, Hlc, NodeId, TxnShape};
@@ -32,7 +33,10 @@ fn overwrite(millis: u64) -> Stamp {
 fn admit(recent: &mut RecentWrites, number: u64, millis: u64, members: &[Stamp]) -> Result<(), Obstacle> {
     let now = Micros(START + millis * 1000);
     recent.evict(now);
-    recent.admit(id(number), &Vec::from_iter((0..).zip(members.iter().cloned())), |_| true, now)
+    let stamps = Vec::from_iter((0..).zip(members.iter().cloned()));
+    recent.admit(id(number), &stamps, |_| true, now)?;
+    recent.clients.reserve(&stamps, now);
+    Ok(())
 }
 
 /// Ends the transaction 10 ms after the last vote.
@@ -191,14 +195,34 @@ fn a_write_is_too_old_once_a_record_that_is_no_older_has_been_evicted() {
 }
 
 #[test]
-fn every_old_write_is_too_old_once_the_evicted_clients_are_too_many() {
+fn a_client_beyond_the_limit_waits_until_others_are_idle() {
     let mut recent = RecentWrites::default();
-    for client in 0..=CLIENTS_MAX.get() as u64 {
+    let further = CLIENTS_MAX.get() as u64;
+    for client in 0..further {
         assert_eq!(admit(&mut recent, client, 20, &[Stamp { client, ..overwrite(10) }]), Ok(()));
         finish(&mut recent, client, Outcome::Applied);
     }
-    assert_eq!(admit(&mut recent, 1, 30_000, &[overwrite(10)]), TOO_OLD);
-    assert_eq!(admit(&mut recent, 2, 30_000, &[overwrite(21)]), Ok(()));
+    assert_eq!(admit(&mut recent, 1, 30_000, &[Stamp { client: further, ..overwrite(30_000) }]), TOO_OLD);
+    assert_eq!(admit(&mut recent, 2, 50_000, &[overwrite(10)]), TOO_OLD);
+    assert_eq!(admit(&mut recent, 3, 50_000, &[Stamp { client: further, ..overwrite(50_000) }]), Ok(()));
+}
+
+#[test]
+fn reservations_keep_their_form_and_refuse_a_repeat_that_seems_new() {
+    let mut before = RecentWrites::default();
+    let now = Micros(START);
+    let record = before.clients.reserve(&[(0, overwrite(0))], now).expect("the client is new");
+    assert_eq!(before.clients.reserve(&[(0, overwrite(10))], now), None);
+    let partition = &record.scope.as_ref().unwrap().keys()[0].partition;
+    assert_eq!(partition[..], [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0x3b, 0x9a, 0xf1, 0x10]);
+    assert_eq!(before.clients.to_diffs(now), std::slice::from_ref(&record));
+
+    let mut restarted = RecentWrites::default();
+    restarted.clients.fold(&record);
+    assert_eq!(restarted.clients.to_diffs(now), [record]);
+    let repeat = Stamp { sent_at: overwrite(5000).sent_at, ..overwrite(10) };
+    assert_eq!(admit(&mut restarted, 1, 5000, &[repeat]), TOO_OLD);
+    assert_eq!(admit(&mut restarted, 2, 5000, &[overwrite(5000)]), Ok(()));
 }
 
 #[test]

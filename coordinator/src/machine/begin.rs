@@ -1,13 +1,14 @@
 //! Admits a client transaction and starts it, immediately or after it has waited in a queue.
 
 use super::pre_accept::PreAccepting;
+use super::privileged::FastPaths;
 use super::queues::{Admission, Arrival, Crowd, Limits, Queues};
 use super::stopwatch::Stopwatch;
-use super::{Coordinator, CoordinatorConfig, Phase, Reading, Subject, privileged};
+use super::{Coordinator, CoordinatorConfig, Phase, Reading, Subject};
 use crate::Submission;
 use protocol::{
-    Cardinality, ClientOutcome, Domain, Effect, Effects, FastPathKind, Hooks, Key, Micros, NodeClock, NotApplied, Note,
-    Now, RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape, TxnTrace, invariant,
+    Cardinality, ClientOutcome, Domain, Effect, Effects, Hooks, Key, Micros, Mutant, NodeClock, NotApplied, Note, Now,
+    RequestId, Route, Shed, Txn, TxnId, TxnKind, TxnShape, TxnTrace, invariant,
 };
 
 use smallvec::SmallVec;
@@ -233,15 +234,15 @@ impl<H: Hooks> Coordinator<H> {
             // A withdrawal relies on the votes of a majority.
             && members.iter().all(|member| member.lease.is_none())
             && (!protocol::bundle::can_split(&arrival.body) || groups.iter().all(|group| group.replica_count() == 3));
+        let is_stamped = (arrival.stamp.is_some() || members.iter().any(|member| member.stamp.is_some()))
+            && !self.hooks.mutant(Mutant::StampedWriteTakesFastQuorum);
+        let paths = FastPaths { config: &self.config, groups: &groups, is_stamped };
         let shape = TxnShape {
             domain: Domain::Key,
             kind: if kind == TxnKind::EphemeralRead && !is_ephemeral { TxnKind::Read } else { kind },
             cardinality: if arrival.keys.len() == 1 { Cardinality::One } else { Cardinality::Any },
             medium_path: self.config.medium_path,
-            fast_path: match may_be_privileged {
-                true => privileged::choose(&self.config, &groups, &self.laggards),
-                false => FastPathKind::Unoptimised,
-            },
+            fast_path: if may_be_privileged { paths.choose(&self.laggards) } else { paths.plain() },
         };
         let Some(id) = self.config.current_id(turn, shape) else {
             return self.refuse_admitted(out, &arrival, &members, &NotApplied::Overloaded);

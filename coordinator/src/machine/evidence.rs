@@ -51,8 +51,12 @@ impl RecoveryReplies {
     /// Whether some group cannot have formed a fast quorum.
     pub(super) fn is_voted_out(&self, subject: &Subject, hooks: &impl Hooks) -> bool {
         let heeds_later = !hooks.mutant(Mutant::LaterCoordinatorsUnheeded);
-        let needed =
-            if hooks.mutant(Mutant::AnyReplicaRulesOutBundle) { subject.replicas() } else { subject.electors() };
+        // A stamped write needs no vote from outside the electorate only if it has had first voters.
+        let electors = subject.electors();
+        let lacks_first_votes = || self.0.iter().any(|(node, ok)| !ok.coordinator_vote && electors.contains(*node));
+        let needs_replicas =
+            (subject.is_unanimous() && lacks_first_votes()) || hooks.mutant(Mutant::AnyReplicaRulesOutBundle);
+        let needed = if needs_replicas { subject.replicas() } else { electors };
         if subject.needs_all_votes() && self.0.iter().any(|(node, ok)| !ok.accepts_fast_path && needed.contains(*node))
         {
             return true;

@@ -17,6 +17,7 @@ mod evidence;
 mod execute;
 mod failure_domain;
 mod filling;
+mod first_voters;
 mod input;
 mod inquire;
 mod invalidate;

@@ -1,14 +1,15 @@
 //! The PreAccept round and the choice between the fast, medium and slow paths.
 //!
-//! A privileged coordinator votes first and includes its vote in the request; see [`super::privileged`].
+//! A privileged coordinator votes first and includes its vote in the request; see [`super::privileged`]. A stamped
+//! write may have [`super::first_voters`] instead.
 
 use super::early_read::EarlyReads;
 use super::invalidate::NotAccepting;
-use super::privileged::OwnVote;
+use super::privileged::FirstVotes;
 use super::propose::{After, Proposal, Proposing};
 use super::slow_keys::Delay;
 use super::subject::Subject;
-use super::{Env, Transition};
+use super::{Env, Transition, first_voters};
 use crate::machine::execute::{Decision, Executing};
 use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
@@ -23,7 +24,9 @@ use smallvec::SmallVec;
 #[derive(Debug)]
 pub(super) struct PreAccepting {
     tracker: FastPathTracker,
-    own: OwnVote,
+    first_votes: FirstVotes,
+    /// Those of a stamped write.
+    first_voters: NodeSet,
     oks: SmallVec<[(NodeId, PreAcceptOk); 3]>,
     early_reads: Option<Box<EarlyReads>>,
     /// The greatest objection of a replica to a stamp.
@@ -38,17 +41,29 @@ impl PreAccepting {
         let kind = subject.txn_id.shape().fast_path;
         let spared = usize::from(env.hooks.mutant(Mutant::FastQuorumMinusOne));
         let mut tracker = FastPathTracker::new(subject.groups.clone(), kind, env.config.fast_path).sparing(spared);
+        let first_voters = first_voters::choose(subject, env);
         if subject.needs_all_votes() && !env.hooks.mutant(Mutant::BundleTakesFastQuorum) {
             // A recovery by an earlier release takes the vote of any replica for evidence.
-            let is_version_6 = env.config.version >= ClusterVersion::V6;
-            tracker = tracker.needing(if is_version_6 { subject.electors() } else { subject.replicas() });
+            let needs_replicas =
+                (subject.is_unanimous() && first_voters.is_empty()) || env.config.version < ClusterVersion::V6;
+            tracker = tracker.needing(if needs_replicas { subject.replicas() } else { subject.electors() });
         }
         tracker.delay(&not_awaited(subject, env));
-        let own = OwnVote::first(kind, env.hooks.mutant(Mutant::PrivilegedTellsFirst));
-        let distance = if own == OwnVote::Awaited { Micros(0) } else { awaited_distance(subject, env) };
+        let first_votes = if !kind.is_privileged() && first_voters.is_empty() {
+            FirstVotes::Plain
+        } else if kind.is_privileged() && env.hooks.mutant(Mutant::PrivilegedTellsFirst) {
+            FirstVotes::Given
+        } else {
+            FirstVotes::Awaited
+        };
+        let distance = match first_votes {
+            FirstVotes::Awaited => env.laggards.distances().farthest_of(&first_voters),
+            _ => awaited_distance(subject, env),
+        };
         let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept) + distance;
-        let early_reads = EarlyReads::plan(subject, env);
-        let phase = Self { tracker, own, oks: SmallVec::new(), early_reads, objection: None, attempt: 0, due };
+        let early_reads = if first_voters.is_empty() { EarlyReads::plan(subject, env) } else { None };
+        let oks = SmallVec::new();
+        let phase = Self { tracker, first_votes, first_voters, oks, early_reads, objection: None, attempt: 0, due };
         phase.send(subject, env);
         phase
     }
@@ -56,9 +71,11 @@ impl PreAccepting {
     fn send<H: Hooks>(&self, subject: &Subject, env: &mut Env<'_, H>) {
         let Some(txn) = subject.txn.clone() else { return };
         let own = env.config.node;
-        let coordinator_vote = self.own.is_told();
-        let tells_deps =
-            self.own == OwnVote::Given && subject.txn_id.shape().fast_path == FastPathKind::PrivilegedWithDeps;
+        let kind = subject.txn_id.shape().fast_path;
+        // A privileged coordinator's replica stores its own vote like the others.
+        let coordinator_vote =
+            self.first_votes == FirstVotes::Given || (self.first_votes == FirstVotes::Awaited && kind.is_privileged());
+        let tells_deps = self.first_votes == FirstVotes::Given && kind == FastPathKind::PrivilegedWithDeps;
         let own_vote = if tells_deps { self.oks.iter().find(|(node, _)| *node == own) } else { None };
         let coordinator_deps = own_vote.map(|(_, ok)| ok.deps.clone());
         let readers = self.early_reads.as_ref().map(|reads| reads.readers.clone()).unwrap_or_default();
@@ -66,13 +83,14 @@ impl PreAccepting {
         let stamps = subject.stamps();
         let verb =
             Verb::PreAccept(PreAccept { txn, coordinator_vote, coordinator_deps, readers, is_contended, stamps });
-        let is_asked = |node: &NodeId| self.own != OwnVote::Awaited || *node == own;
+        let is_first = |node: NodeId| if kind.is_privileged() { node == own } else { self.first_voters.contains(node) };
+        let is_asked = |node: &NodeId| self.first_votes != FirstVotes::Awaited || is_first(*node);
         env.send(self.tracker.silent().iter().filter(is_asked).collect(), subject.request(verb));
     }
 
-    /// Sends PreAccept to the other replicas, after the local vote has arrived or timed out.
+    /// Sends PreAccept to the other replicas, after the first votes have arrived or timed out.
     fn ask_others<H: Hooks>(&mut self, subject: &Subject, env: &mut Env<'_, H>, is_for_id: bool) {
-        self.own = if is_for_id { OwnVote::Given } else { OwnVote::Missed };
+        self.first_votes = if is_for_id { FirstVotes::Given } else { FirstVotes::Missed };
         if !is_for_id {
             self.tracker.disable_fast();
         }
@@ -131,7 +149,9 @@ impl PreAccepting {
             }
             _ => return Transition::Stay,
         }
-        if self.own == OwnVote::Awaited {
+        if self.first_votes == FirstVotes::Awaited
+            && (!is_for_id || self.first_voters.count_in(&self.tracker.silent()) == 0)
+        {
             self.ask_others(subject, env, is_for_id);
         }
         self.decide(subject, env)
@@ -140,7 +160,7 @@ impl PreAccepting {
     /// Stops waiting for a fast quorum that needs a slow voter.
     pub(super) fn on_suspicions<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         // After the first timer, every silent replica counts as slow already.
-        if self.attempt > 0 || self.own == OwnVote::Awaited {
+        if self.attempt > 0 || self.first_votes == FirstVotes::Awaited {
             return Transition::Stay;
         }
         self.tracker.delay(&not_awaited(subject, env));
@@ -148,7 +168,7 @@ impl PreAccepting {
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
-        if self.own == OwnVote::Awaited {
+        if self.first_votes == FirstVotes::Awaited {
             self.ask_others(subject, env, false);
             return Transition::Stay;
         }
@@ -208,6 +228,7 @@ impl PreAccepting {
             return NotAccepting::start(subject, env, NotApplied::Rejected);
         }
         match reached {
+            Reached::Fast if !self.first_voters.is_empty() => self.confirm_fast(subject, env),
             Reached::Fast => self.go_fast(subject, env),
             Reached::Medium if subject.txn_id.shape().medium_path => self.go_medium(subject, env),
             _ => self.go_slow(subject, env),
@@ -254,7 +275,7 @@ impl PreAccepting {
 
     fn go_fast<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         invariant!(
-            matches!(self.own, OwnVote::Plain | OwnVote::Given) || env.hooks.has_mutant(),
+            matches!(self.first_votes, FirstVotes::Plain | FirstVotes::Given) || env.hooks.has_mutant(),
             "a privileged fast quorum includes the coordinator's own vote"
         );
         note_path(subject, env, Path::Fast);
@@ -269,6 +290,18 @@ impl PreAccepting {
             return Executing::run_blind(subject, env, &decision);
         }
         Executing::start(subject, env, decision)
+    }
+
+    /// Proposes the fast path's decision as on the medium path, and waits only for the first voters to accept it.
+    fn confirm_fast<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
+        invariant!(self.first_votes == FirstVotes::Given, "the other electors were told of the first votes");
+        if env.hooks.mutant(Mutant::FirstVotersUnconfirmed) {
+            return self.go_fast(subject, env);
+        }
+        note_path(subject, env, Path::Fast);
+        let deps = self.voters_deps(subject, false);
+        let proposal = Proposal::live(subject, AcceptKind::Medium, subject.txn_id.as_timestamp(), deps);
+        Proposing::start_with(subject, env, proposal, self.first_voters.clone())
     }
 
     /// Whether the transaction is a blind write whose deps every voter has applied. A voter reports only on its own

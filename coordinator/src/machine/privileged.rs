@@ -7,71 +7,84 @@
 
 use super::laggards::Laggards;
 use super::{CoordinatorConfig, Privileged};
-use protocol::{FastPathKind, VotingGroup};
+use protocol::{FastPathKind, NodeSet, VotingGroup};
 
-/// The state of the local replica's vote.
+/// The state of the votes that come first: the local replica's, or those of a stamped write's first voters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum OwnVote {
-    /// The coordinator is not privileged, so the vote has no special role.
+pub(super) enum FirstVotes {
+    /// All replicas are asked at once.
     Plain,
-    /// Only the local replica has been asked so far.
+    /// Only those replicas have been asked so far.
     Awaited,
-    /// The local replica voted for the id, and the request to the other replicas says so.
+    /// Those replicas voted for the id, and the request to the other replicas says so.
     Given,
-    /// The local replica voted for a later time or timed out, which rules out the fast path.
+    /// One voted for a later time or timed out, which rules out the fast path.
     Missed,
 }
 
-impl OwnVote {
-    /// The initial state. `tells_first` injects a bug.
-    pub(super) fn first(kind: FastPathKind, tells_first: bool) -> Self {
-        match kind.is_privileged() {
-            true if tells_first => Self::Given,
-            true => Self::Awaited,
-            false => Self::Plain,
-        }
-    }
-
-    /// Whether replicas that vote for the id also store the coordinator's vote.
-    pub(super) fn is_told(self) -> bool {
-        matches!(self, Self::Awaited | Self::Given)
-    }
+/// The fast-path variants that are open to a new transaction.
+pub(super) struct FastPaths<'a> {
+    pub(super) config: &'a CoordinatorConfig,
+    pub(super) groups: &'a [VotingGroup],
+    /// See [`super::first_voters`].
+    pub(super) is_stamped: bool,
 }
 
-/// The privileged variant with the smallest fast quorum. Sending deps gains nothing with three replicas.
-fn best(config: &CoordinatorConfig, groups: &[VotingGroup]) -> FastPathKind {
-    let without = FastPathKind::PrivilegedWithoutDeps;
-    let with = FastPathKind::PrivilegedWithDeps;
-    let is_better = |group: &VotingGroup| group.fast_quorum(with) < group.fast_quorum(without);
-    if config.privileged_with_deps && groups.iter().any(is_better) { with } else { without }
-}
+impl FastPaths<'_> {
+    fn allows(&self, kind: FastPathKind) -> bool {
+        !self.is_stamped || self.groups.iter().all(|group| group.recovery_sees_majority(kind))
+    }
 
-/// Chooses the fast-path variant for a new transaction. A privileged variant requires this node to vote in every group,
-/// and must shrink some fast quorum.
-pub(super) fn choose(config: &CoordinatorConfig, groups: &[VotingGroup], laggards: &Laggards) -> FastPathKind {
-    let late = laggards.nodes();
-    let distances = laggards.distances();
-    let kind = best(config, groups);
-    let votes_everywhere =
-        || groups.iter().all(|group| group.electorate.contains(config.node) && group.readers.contains(config.node));
-    let saves = |group: &VotingGroup| {
-        let fewer = group.fast_quorum(kind);
-        let more = group.fast_quorum(FastPathKind::Unoptimised);
-        let in_time = group.electorate.iter().filter(|node| !late.contains(*node)).count();
-        // The local vote and the decision each take a sync.
-        let is_saved_vote_distant = || {
-            let electors = group.electorate.without(late);
-            let saved = distances.to_nearest(&electors, more) - distances.to_nearest(&electors, fewer);
-            saved.0 > 2 * laggards.latency(config.node).0
-        };
-        match config.privileged {
-            Privileged::Never => false,
-            Privileged::AsNeeded if late.contains(config.node) => false,
-            Privileged::AsNeeded => {
-                (fewer..more).contains(&in_time) || (!distances.is_empty() && is_saved_vote_distant())
+    /// The variant in which the coordinator votes like any other replica.
+    pub(super) fn plain(&self) -> FastPathKind {
+        if self.allows(FastPathKind::Unoptimised) { FastPathKind::Unoptimised } else { FastPathKind::Unanimous }
+    }
+
+    /// The privileged variant with the smallest fast quorum. Sending deps gains nothing with three replicas.
+    fn privileged(&self) -> FastPathKind {
+        let without = FastPathKind::PrivilegedWithoutDeps;
+        let with = FastPathKind::PrivilegedWithDeps;
+        let is_better = |group: &VotingGroup| group.fast_quorum(with) < group.fast_quorum(without);
+        let sends_deps = self.config.privileged_with_deps && self.groups.iter().any(is_better) && self.allows(with);
+        if sends_deps { with } else { without }
+    }
+
+    /// Chooses the variant. A privileged one requires this node to vote in every group, and must shrink some fast quorum.
+    pub(super) fn choose(&self, laggards: &Laggards) -> FastPathKind {
+        let Self { config, groups, .. } = *self;
+        let late = laggards.nodes();
+        let distances = laggards.distances();
+        let plain = self.plain();
+        let kind = self.privileged();
+        let votes_everywhere =
+            || groups.iter().all(|group| group.electorate.contains(config.node) && group.readers.contains(config.node));
+        let saves = |group: &VotingGroup| {
+            let fewer = group.fast_quorum(kind);
+            let (voters, more) = match plain {
+                FastPathKind::Unanimous => (&group.nodes, group.nodes.len().max(group.fast_quorum(plain))),
+                _ => (&group.electorate, group.fast_quorum(plain)),
+            };
+            let in_time = |nodes: &NodeSet| nodes.iter().filter(|node| !late.contains(*node)).count();
+            // The local vote and the decision each take a sync.
+            let is_saved_vote_distant = || {
+                let saved = distances.to_nearest(&voters.without(late), more)
+                    - distances.to_nearest(&group.electorate.without(late), fewer);
+                saved.0 > 2 * laggards.latency(config.node).0
+            };
+            match config.privileged {
+                Privileged::Never => false,
+                Privileged::AsNeeded if late.contains(config.node) => false,
+                Privileged::AsNeeded => {
+                    (in_time(voters) < more && in_time(&group.electorate) >= fewer)
+                        || (!distances.is_empty() && is_saved_vote_distant())
+                }
+                Privileged::Always => fewer < more,
             }
-            Privileged::Always => fewer < more,
+        };
+        if config.fast_path && votes_everywhere() && groups.iter().any(saves) && self.allows(kind) {
+            kind
+        } else {
+            plain
         }
-    };
-    if config.fast_path && votes_everywhere() && groups.iter().any(saves) { kind } else { FastPathKind::Unoptimised }
+    }
 }

@@ -6,7 +6,7 @@ use super::subject::{Round, Subject};
 use super::{Env, Phase, Transition};
 use crate::tracker::Groups;
 use protocol::message::{Accept, AcceptKind, AcceptOutcome, AcceptReply, StableKind, Verb};
-use protocol::{Deps, Hooks, Key, Mutant, NodeId, Outcome, Path, Timestamp, invariant, paranoid};
+use protocol::{Deps, Hooks, Key, Mutant, NodeId, NodeSet, Outcome, Path, Timestamp, invariant, paranoid};
 use std::sync::Arc;
 
 /// What to do once the decision is committed.
@@ -39,11 +39,23 @@ pub(super) struct Proposal {
 pub(super) struct Proposing {
     proposal: Proposal,
     new: Deps,
+    /// If any, the votes have decided the proposal, and only these replicas need to accept it.
+    first_voters: NodeSet,
     pub(super) round: Round,
 }
 
 impl Proposing {
     pub(super) fn start<H: Hooks>(subject: &mut Subject, env: &mut Env<'_, H>, proposal: Proposal) -> Transition {
+        Self::start_with(subject, env, proposal, NodeSet::new())
+    }
+
+    /// Like [`Self::start`], for a transaction that may have [`super::first_voters`].
+    pub(super) fn start_with<H: Hooks>(
+        subject: &mut Subject,
+        env: &mut Env<'_, H>,
+        proposal: Proposal,
+        first_voters: NodeSet,
+    ) -> Transition {
         invariant!(
             proposal.kind == AcceptKind::Slow
                 || (subject.ballot.is_zero() && proposal.execute_at == subject.txn_id.as_timestamp()),
@@ -64,7 +76,7 @@ impl Proposing {
         if env.hooks.mutant(Mutant::SlowQuorumMinusOne) {
             round.tracker = round.tracker.sparing(1);
         }
-        Transition::Enter(Phase::Propose(Self { proposal, new: Deps::NONE, round }))
+        Transition::Enter(Phase::Propose(Self { proposal, new: Deps::NONE, first_voters, round }))
     }
 
     pub(super) fn on_reply<H: Hooks>(
@@ -80,6 +92,11 @@ impl Proposing {
         match reply.outcome {
             AcceptOutcome::Success | AcceptOutcome::AlreadyDone | AcceptOutcome::Retired => {
                 self.round.tracker.succeed(from);
+                if !self.first_voters.is_empty() && self.first_voters.iter().all(|node| self.round.tracker.has(node)) {
+                    let Proposal { execute_at, deps, .. } = self.proposal.clone();
+                    let decision = Decision { kind: StableKind::Fast, execute_at, deps, path: Path::Fast };
+                    return Executing::start(subject, env, decision);
+                }
                 self.new = std::mem::take(&mut self.new).union(&reply.deps);
                 if self.round.tracker.is_reached() {
                     return self.accepted(subject, env);

@@ -70,28 +70,10 @@ impl Recovering {
             }
             _ => return Transition::Stay,
         }
-        let may_decide = self.round.tracker.is_reached() && !self.awaits_more_votes(subject, env);
-        if may_decide { self.decide(subject, env) } else { Transition::Stay }
-    }
-
-    /// Whether further replies may show that a stamped write has not taken the fast path.
-    ///
-    /// With more than three replicas, a quorum of promises may leave the fast path open although only a minority has voted
-    /// for the write. The others may have admitted a repeat of it, so the write should not be proposed on that evidence.
-    fn awaits_more_votes<H: Hooks>(&self, subject: &Subject, env: &Env<'_, H>) -> bool {
-        let unreachable = &env.laggards.suspicions().unreachable;
-        let may_reply = |node| node != subject.txn_id.node() && !unreachable.contains(node);
-        self.oks.iter().any(|ok| ok.is_stamped)
-            && self.oks.most_advanced(false).is_none()
-            && !subject.groups.iter().all(|group| self.oks.has_majority_for_id(group))
-            && !self.oks.is_voted_out(subject, env.hooks)
-            && self.round.tracker.silent().iter().any(may_reply)
+        if self.round.tracker.is_reached() { self.decide(subject, env) } else { Transition::Stay }
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
-        if self.round.tracker.is_reached() {
-            return self.decide(subject, env);
-        }
         if self.round.repeat(subject, env) { Transition::Stay } else { subject.preempted(env) }
     }
 

@@ -7,8 +7,8 @@ use crate::tracker::{Groups, QuorumTracker};
 use protocol::message::{Message, Request, Verb};
 use protocol::stamp::Stamp;
 use protocol::{
-    Ballot, Hooks, Key, Micros, NodeId, NodeSet, Participants, RequestId, Route, Scope, Timestamp, Txn, TxnId, TxnKind,
-    TxnTrace, VotingGroup,
+    Ballot, FastPathKind, Hooks, Key, Micros, NodeId, NodeSet, Participants, RequestId, Route, Scope, Timestamp, Txn,
+    TxnId, TxnKind, TxnTrace, VotingGroup,
 };
 
 /// A repeated request waits one more timeout for this many bytes of the body and the outcome.
@@ -182,9 +182,14 @@ impl Subject {
         self.txn.as_ref().is_some_and(|txn| protocol::bundle::can_split(&txn.body))
     }
 
+    /// See [`super::first_voters`].
+    pub(super) fn is_unanimous(&self) -> bool {
+        self.txn_id.shape().fast_path == FastPathKind::Unanimous
+    }
+
     /// Whether the fast path needs the votes of all electors.
     pub(super) fn needs_all_votes(&self) -> bool {
-        self.can_split() && !self.txn_id.shape().fast_path.is_privileged()
+        self.is_unanimous() || (self.can_split() && !self.txn_id.shape().fast_path.is_privileged())
     }
 
     /// Records that a replica has promised `ballot`.

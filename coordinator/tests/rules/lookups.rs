@@ -150,7 +150,6 @@ fn recovering_node_retains_the_outcome() {
         no_wait: Vec::new(),
         coordinator_rejects: Deps::NONE,
         outcome: None,
-        is_stamped: false,
     };
     stage.reply(1, ReplyVerb::RecoverOk(invalidated.clone()));
     assert!(stage.reply(2, ReplyVerb::RecoverOk(invalidated)).sends("CommitInvalidate"));

@@ -123,7 +123,6 @@ fn promised(holds_vote: bool) -> RecoverOk {
         no_wait: Vec::new(),
         coordinator_rejects: Deps::NONE,
         outcome: None,
-        is_stamped: false,
     }
 }
 

@@ -31,7 +31,6 @@ fn ok(status: Status, accepted: Ballot, execute_at: Timestamp, latest: LatestAt)
         no_wait: Vec::new(),
         coordinator_rejects: Deps::NONE,
         outcome: None,
-        is_stamped: false,
     }
 }
 

@@ -145,7 +145,10 @@ impl Connection {
             }
             Ok(Some(Cut::Envelope(header, _) | Cut::TooLarge(header))) => {
                 self.outbox.set_version(header.version);
-                (header.stream, Error::Protocol("this node requires TLS; turn on TLS (SSL) in the client".into()))
+                (
+                    header.stream,
+                    Error::Protocol("this node requires TLS; turn on TLS (SSL) in the client, or pass --tls-ca".into()),
+                )
             }
             Err(fatal) => (fatal.stream.max(0), fatal.error),
         };

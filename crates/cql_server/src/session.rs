@@ -308,7 +308,7 @@ impl Session {
             Some(statement) => statement,
             None => self
                 .text_statement(text, parameters.keyspace.or(self.keyspace.as_deref()), target)
-                .inspect_err(|_| self.note_malformed_start(text, parameters))
+                .map_err(|error| self.note_malformed_start(text, parameters, error))
                 .map_err(|error| self.blame_schema(error, parameters, &schema))?,
         };
         let metadata = if parameters.skip_metadata { Metadata::Skipped } else { Metadata::Full };

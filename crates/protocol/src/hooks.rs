@@ -63,6 +63,10 @@ pub enum Mutant {
     UnfinishedRivalIgnored,
     /// A replica that has restarted votes for a write that was sent before.
     RestartKeepsRivals,
+    /// A stamped write takes the fast path with so few votes that a recovery may find only a minority of them.
+    StampedWriteTakesFastQuorum,
+    /// A stamped write takes effect before its first voters have accepted the decision.
+    FirstVotersUnconfirmed,
     /// A replica answers a withdrawal, and still votes for times inside the lease.
     WithdrawalClosesNothing,
     /// The origin of a delegated transaction runs it again after one replica has not known its bundle.
@@ -293,7 +297,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 142] = [
+    pub const ALL: [Self; 144] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -321,6 +325,8 @@ impl Mutant {
         Self::AppliedRivalIgnored,
         Self::UnfinishedRivalIgnored,
         Self::RestartKeepsRivals,
+        Self::StampedWriteTakesFastQuorum,
+        Self::FirstVotersUnconfirmed,
         Self::WithdrawalClosesNothing,
         Self::WithdrawsFromOneReplica,
         Self::DelegateRunsCopies,

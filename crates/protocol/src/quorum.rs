@@ -22,7 +22,7 @@ pub const fn fast_quorum(replicas: usize, electorate: usize, kind: FastPathKind)
     assert!(slow_quorum(replicas) <= electorate && electorate <= replicas);
     // F = ceil((e + f + d) / 2), with d = 1, 0 or -1 by kind. `shifted` is d + 1, which also rounds up.
     let shifted = match kind {
-        FastPathKind::Unoptimised => 2,
+        FastPathKind::Unoptimised | FastPathKind::Unanimous => 2,
         FastPathKind::PrivilegedWithoutDeps => 1,
         FastPathKind::PrivilegedWithDeps => 0,
     };

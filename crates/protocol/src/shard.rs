@@ -351,4 +351,13 @@ impl VotingGroup {
     pub fn fast_rejects_max(&self, kind: FastPathKind) -> usize {
         quorum::fast_rejects_max(self.replica_count(), self.elector_count(), kind)
     }
+
+    /// Whether every recovery either rules out the fast path of `kind`, or learns that a majority has voted for the id.
+    ///
+    /// Each replica that the fast quorum spares can be in the recovery's quorum without a vote. A privileged coordinator
+    /// makes up for one of them: the others hold its vote, and a recovery that hears it needs no votes.
+    pub fn recovery_sees_majority(&self, kind: FastPathKind) -> bool {
+        kind == FastPathKind::Unanimous
+            || self.replica_count() - self.fast_quorum(kind) <= usize::from(kind.is_privileged())
+    }
 }

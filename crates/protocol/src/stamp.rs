@@ -84,7 +84,7 @@ impl fmt::Display for Objection {
         f.write_str(match self {
             Self::TooOld => {
                 "the write arrived too late to be checked against the client's newer writes, so this attempt was not \
-                 applied; an earlier attempt may have been"
+                 applied; an earlier attempt may have been. If the write is new, repeat it and check the client's clock"
             }
             Self::Unfinished => {
                 "an earlier attempt, or another write of this client to the same cells, is still unfinished, so this \
@@ -92,8 +92,9 @@ impl fmt::Display for Objection {
             }
             Self::Replaced => "a newer write of this client has replaced all that this one writes",
             Self::Overtaken => {
-                "a newer write of this client to the same cells came first, so this attempt was not applied; wait for \
-                 a write before you send the next one to its row"
+                "a newer write of this client to the same cells came first, so this attempt was not applied; if the two \
+                 have no order, as those of two threads, repeat this one; otherwise wait for each write before you send \
+                 the next"
             }
             Self::Repeated => {
                 "this client has sent the same write twice, and the other attempt has been applied, so this one was not; \

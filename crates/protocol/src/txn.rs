@@ -36,6 +36,9 @@ pub enum FastPathKind {
     PrivilegedWithoutDeps = 1,
     /// The coordinator votes first and its dependencies travel with its vote.
     PrivilegedWithDeps = 2,
+    /// For a stamped write. All electors must vote for the id, and either the other replicas too, or as many electors
+    /// first. It needs cluster version 7.
+    Unanimous = 3,
 }
 
 impl FastPathKind {
@@ -44,13 +47,14 @@ impl FastPathKind {
             0 => Some(Self::Unoptimised),
             1 => Some(Self::PrivilegedWithoutDeps),
             2 => Some(Self::PrivilegedWithDeps),
+            3 => Some(Self::Unanimous),
             _ => None,
         }
     }
 
     /// Whether the coordinator votes first and sends its vote with the PreAccept.
     pub fn is_privileged(self) -> bool {
-        self != Self::Unoptimised
+        matches!(self, Self::PrivilegedWithoutDeps | Self::PrivilegedWithDeps)
     }
 }
 

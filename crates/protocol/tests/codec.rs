@@ -181,7 +181,6 @@ fn recover_ok() -> RecoverOk {
         no_wait: vec![id(8)],
         coordinator_rejects: Deps::NONE,
         outcome: None,
-        is_stamped: false,
     }
 }
 

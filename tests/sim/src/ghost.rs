@@ -5,6 +5,7 @@
 //! code under test.
 
 mod applies;
+mod stamps;
 #[cfg(test)]
 mod tests;
 mod votes;
@@ -39,6 +40,9 @@ pub(crate) struct TxnGhost {
     is_decided_at_id: bool,
     /// Whether the original coordinator sent Accept, so that the decision rests on a quorum instead of its own journal.
     is_proposed: bool,
+    is_stamped: bool,
+    /// The nodes that have journalled a vote in answer to its PreAccept.
+    admitted: NodeSet,
     voted: NodeSet,
     accepted: BTreeMap<Ballot, NodeSet>,
     committed: BTreeMap<Ballot, NodeSet>,
@@ -78,6 +82,8 @@ type At = (NodeId, StoreId);
 /// The ghost state of a run and its first violation.
 #[derive(Default)]
 pub(crate) struct Ghost {
+    /// The nodes that have begun a rebuild.
+    pub(crate) lost_disks: NodeSet,
     pub(crate) txns: BTreeMap<TxnId, TxnGhost>,
     /// The highest ballot that each store has promised in a reply.
     promised: BTreeMap<(At, TxnId), Ballot>,
@@ -157,6 +163,7 @@ impl Ghost {
             self.txn(id).is_proposed = true;
         }
         self.check_issued(node, incarnation, id, ballot, &request.verb);
+        self.check_admission(request, groups);
         match &request.verb {
             Verb::Forget(forget) => {
                 self.gc_watermarks.extend(forget.ranges.iter().map(|range| (*range, forget.bound)));
@@ -205,7 +212,10 @@ impl Ghost {
     fn check_persisted_before_send(&mut self, id: TxnId, verb: &Verb) {
         let txn = self.txn(id);
         let is_true = match verb {
-            Verb::PreAccept(pre_accept) if pre_accept.coordinator_vote => txn.voted.contains(id.node()),
+            Verb::PreAccept(pre_accept) if pre_accept.coordinator_vote => match id.shape().fast_path {
+                FastPathKind::Unanimous => !txn.voted.is_empty(),
+                _ => txn.voted.contains(id.node()),
+            },
             Verb::Stable(_) | Verb::Split(_) | Verb::Apply(_)
                 if verb.ballot().is_zero() && id.shape().fast_path.is_privileged() =>
             {
@@ -238,7 +248,11 @@ impl Ghost {
         let committed = txn.committed.get(&ballot).unwrap_or(&none);
         let majority = |group: &VotingGroup, nodes: &NodeSet| nodes.count_in(&group.nodes) * 2 > group.replica_count();
         let is_backed = groups.iter().all(|group| match kind {
-            StableKind::Fast => txn.voted.count_in(&group.electorate) >= first_principles_fast_quorum(id, group),
+            StableKind::Fast => {
+                txn.voted.count_in(&group.electorate) >= first_principles_fast_quorum(id, group)
+                    && (id.shape().fast_path != FastPathKind::Unanimous
+                        || stamps::is_unanimous(group, &txn.voted, accepted))
+            }
             StableKind::Medium => majority(group, &txn.voted) && majority(group, accepted),
             StableKind::Slow => majority(group, accepted) && majority(group, committed),
             StableKind::Full => true,
@@ -368,6 +382,9 @@ impl Ghost {
 
     /// Checks and records a delta that a store appends to the journal.
     pub(crate) fn on_append(&mut self, at: At, id: TxnId, diff: &CommandDiff) {
+        if diff.status == Some(Status::PreAccepted) && diff.promised.is_none() {
+            self.txn(id).admitted.insert(at.0);
+        }
         if let Some(route) = diff.scope.as_ref().and_then(|scope| scope.route()) {
             self.txn(id).route = Some(route.clone());
         }
@@ -554,7 +571,7 @@ pub(crate) fn conflict(one: TxnId, other: TxnId) -> bool {
 fn first_principles_fast_quorum(id: TxnId, group: &VotingGroup) -> usize {
     let (n, e) = (group.replica_count(), group.elector_count());
     let known = match id.shape().fast_path {
-        FastPathKind::Unoptimised => 0,
+        FastPathKind::Unoptimised | FastPathKind::Unanimous => 0,
         FastPathKind::PrivilegedWithoutDeps => 1,
         FastPathKind::PrivilegedWithDeps => 2,
     };

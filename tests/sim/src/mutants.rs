@@ -144,6 +144,8 @@ impl Search {
             Mutant::AppliedRivalIgnored | Mutant::UnfinishedRivalIgnored | Mutant::RestartKeepsRivals => {
                 (Storm, None, 10_000, &["T-RESEND"])
             }
+            Mutant::StampedWriteTakesFastQuorum => (Island, five, 1000, &["T-RESEND"]),
+            Mutant::FirstVotersUnconfirmed => (Swarm, five, 1000, &["I7", "I8"]),
             Mutant::SplitSkipsWait => (Swarm, None, 2000, &["I3", "I4"]),
             Mutant::SplitNotReplayed => (Swarm, None, 2000, &["T-JRN", "T-CONV", "I19"]),
             Mutant::BundleTakesFastQuorum => (Island, five, 1_000_000, &["I1", "I7"]),
@@ -245,7 +247,10 @@ impl Search {
             // The limits of the other bugs were calibrated without privileged coordinators, workers, counters and holds.
             is_privileged: Some(matches!(
                 mutant,
-                Mutant::PrivilegedTellsFirst | Mutant::AbsentCoordinatorRejects | Mutant::LaterCoordinatorsUnheeded
+                Mutant::PrivilegedTellsFirst
+                    | Mutant::AbsentCoordinatorRejects
+                    | Mutant::LaterCoordinatorsUnheeded
+                    | Mutant::FirstVotersUnconfirmed
             )),
             counts_deps: Some(mutant == Mutant::LaterCoordinatorsUnheeded),
             sheds: Some(mutant == Mutant::ShedUnsettled),
@@ -283,7 +288,7 @@ impl Search {
                     ),
             ),
             has_programs: None,
-            has_drivers: Some(self.checkers == ["T-RESEND"]),
+            has_drivers: Some(self.checkers == ["T-RESEND"] || mutant == Mutant::FirstVotersUnconfirmed),
             has_extremes: Some(OF_EXTREMES.contains(&mutant) || self.checkers == ["T-SNAPSHOT"]),
             quorum_mutant: None,
             mutant: Some(mutant),

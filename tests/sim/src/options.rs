@@ -175,6 +175,9 @@ pub struct Options {
     pub(crate) has_regions: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_drivers: bool,
+    /// The size of the electorate, if the layout has one shard and only its first nodes are electors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) electors: Option<u32>,
     pub(crate) is_batched: bool,
     pub(crate) txn_count: u32,
     pub(crate) client_count: u32,
@@ -308,12 +311,6 @@ impl Options {
         self.is_eager && self.is_privileged
     }
 
-    /// Restores the topology from the layout, because case files do not store it.
-    pub(crate) fn placed(mut self) -> Self {
-        self.topology = Arc::new(self.layout.topology());
-        self
-    }
-
     /// Generates the base parameters of a run.
     pub fn draw(rng: &mut Rng, overrides: &Overrides) -> Self {
         let drawn = match rng.below(100) {
@@ -430,6 +427,7 @@ impl Options {
             has_programs: false,
             has_regions: false,
             has_drivers: false,
+            electors: None,
             is_batched: rng.percent(67),
             txn_count: if is_long { 60 + rng.below(140) as u32 } else { 2 + rng.below(span) as u32 },
             client_count: if is_long { 4 + rng.below(12) as u32 } else { 1 + rng.below(4) as u32 },

@@ -217,6 +217,11 @@ impl Script {
         self.world.begin_scripted(NodeId(node), reads, appends)
     }
 
+    /// Adds the client of [`Self::draft`], with a clock that is `ticks` ahead.
+    pub fn add_client(&mut self, driver: crate::Driver, ticks: i64) {
+        self.world.add_scripted_client(driver, ticks);
+    }
+
     /// Lets the script's only driver take a timestamp for a write to one cell of each of the `keys`. Returns the write.
     pub fn draft(&mut self, driver: crate::Driver, keys: u8, change: protocol::stamp::Change) -> usize {
         self.world.draft_scripted(driver, keys, change)

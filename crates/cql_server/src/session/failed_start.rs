@@ -1,7 +1,10 @@
 //! Refuses the writes of a client that believes itself in a transaction, because it has gone on after a failed START
 //! TRANSACTION. cqlsh does that. Each write would commit by itself, and ROLLBACK could not undo it.
+//!
+//! A driver spreads its statements over the nodes, so all its connections must learn of the start and of its end. In a
+//! cluster those statements therefore get the one error on which drivers try every other node.
 
-use super::Session;
+use super::{Session, interactive};
 use crate::error::Error;
 use crate::request::Parameters;
 use crate::statement::{Plan, Statement};
@@ -9,7 +12,7 @@ use cql_txn::ast::Control;
 use cql_txn::roles::RoleStatement;
 
 const NOT_RUN: &str = "not run: this connection has failed to start a transaction, so the statement would commit by itself; \
-     send ROLLBACK on this connection to write again, or use `accordd cql` for interactive transactions";
+     send ROLLBACK to write again, or use `accordd cql` for interactive transactions";
 
 /// Whether `text` starts a transaction in some dialect of SQL, as `BEGIN ISOLATION LEVEL SERIALIZABLE` does.
 fn is_meant_to_start(text: &str) -> bool {
@@ -34,9 +37,19 @@ fn writes(statement: &Statement) -> bool {
 }
 
 impl Session {
-    /// Call it for a `text` that cannot be prepared. A client that sends a state watches its transaction itself.
-    pub(super) fn note_malformed_start(&mut self, text: &str, parameters: &Parameters<'_>) {
-        self.has_failed_start |= parameters.transaction.is_none() && is_meant_to_start(text);
+    /// Passes the `error` for a `text` that cannot be prepared. A client that sends a state watches its transaction itself.
+    pub(super) fn note_malformed_start(&mut self, text: &str, parameters: &Parameters<'_>, error: Error) -> Error {
+        if parameters.transaction.is_some() || !is_meant_to_start(text) {
+            return error;
+        }
+        self.set_failed_start(true, error)
+    }
+
+    /// Returns the `error` to send. Only a change makes the driver try the next node, because a request that is pinned to
+    /// this node would come back until it times out.
+    fn set_failed_start(&mut self, has_failed: bool, error: Error) -> Error {
+        let is_change = std::mem::replace(&mut self.has_failed_start, has_failed) != has_failed;
+        if is_change && self.server.backend().nodes().len() > 1 { Error::Stopping(error.to_string()) } else { error }
     }
 
     /// Call it before a statement runs outside a transaction that may write.
@@ -46,8 +59,10 @@ impl Session {
         parameters: &Parameters<'_>,
     ) -> Result<(), Error> {
         if let Plan::Control(control) = statement.plan() {
-            self.has_failed_start = matches!(control, Control::Start | Control::StartReadOnly);
-        } else if self.has_failed_start && parameters.transaction.is_none() && writes(statement) {
+            let is_start = matches!(control, Control::Start | Control::StartReadOnly);
+            return Err(self.set_failed_start(is_start, interactive::lacks_state()));
+        }
+        if self.has_failed_start && parameters.transaction.is_none() && writes(statement) {
             return Err(Error::Invalid(NOT_RUN.into()));
         }
         Ok(())

@@ -18,6 +18,8 @@ pub(super) struct Stamper {
     client: u64,
     has_id: bool,
     is_gocql: bool,
+    /// Whether the client has ever sent a write before it had the answer to an earlier request.
+    is_concurrent: Cell<bool>,
     clock: Cell<DriverClock>,
 }
 
@@ -33,7 +35,13 @@ impl Stamper {
         };
         // gocql's name is empty in a program that lists no modules in its build information, such as a test.
         let is_gocql = option("DRIVER_NAME").is_some_and(|name| name.is_empty() || name.contains("gocql"));
-        Self { client, has_id: id.is_some(), is_gocql, clock: Cell::new(DriverClock::new(now)) }
+        Self {
+            client,
+            has_id: id.is_some(),
+            is_gocql,
+            is_concurrent: Cell::new(false),
+            clock: Cell::new(DriverClock::new(now)),
+        }
     }
 }
 
@@ -59,11 +67,14 @@ impl Session {
         let sent_at = cluster_time - clock.age(now, timestamp);
         let least_age = clock.least_age(now, timestamp);
         stamper.clock.set(clock);
+        if !stamper.has_id && self.outbox.in_flight() > 0 {
+            stamper.is_concurrent.set(true);
+        }
         // Hosts behind one address have different clocks, so only an id lets timestamps prove an order. A timestamp shows
         // a delay only if it cannot have fallen: gocql's can, and a client that waits for each write needs no such proof.
         let sent_by = if stamper.has_id {
             Micros(0)
-        } else if stamper.is_gocql || self.outbox.in_flight() == 0 {
+        } else if stamper.is_gocql || !stamper.is_concurrent.get() {
             backend.cluster_time()
         } else {
             backend.cluster_time() - least_age

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize, Serializer};
 pub struct PreAccept {
     /// The transaction's definition.
     pub txn: Txn,
-    /// The privileged coordinator has voted for the id itself.
+    /// The privileged coordinator has voted for the id itself, or the first voters of a stamped write have.
     pub coordinator_vote: bool,
     /// The privileged coordinator's dependencies, in the with-deps mode.
     pub coordinator_deps: Option<Deps>,

@@ -33,7 +33,7 @@ pub struct RecoverOk {
     pub latest: LatestDeps,
     /// Whether the replica's vote could be part of a fast-path quorum.
     pub accepts_fast_path: bool,
-    /// The privileged coordinator's vote is held here.
+    /// The replica has voted for the id, and its request had [`super::PreAccept::coordinator_vote`].
     pub coordinator_vote: bool,
     /// Some transaction proves that this one cannot have been committed on the fast path.
     pub superseding_rejects: bool,
@@ -45,9 +45,6 @@ pub struct RecoverOk {
     pub coordinator_rejects: Deps,
     /// The outcome, if applied here.
     pub outcome: Option<Arc<Outcome>>,
-    /// Whether the replica has admitted [stamps](crate::stamp) of the transaction. It needs cluster version 7.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_stamped: bool,
 }
 
 numbered! {

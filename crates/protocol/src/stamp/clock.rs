@@ -1,6 +1,7 @@
 //! Estimates how long ago a client sent a request, from the driver's timestamp and whatever the client's clock shows.
 
 use crate::time::Micros;
+use std::ops::Range;
 
 /// How long before its connection opened a request may have been sent on another: the drivers' usual timeout.
 const RESENT_WITHIN: i64 = 10_000_000;
@@ -10,6 +11,9 @@ const JITTER: u64 = 500_000;
 
 /// Requests that seem equally old for this long come from a slow clock. Delayed ones arrive together, with all ages.
 const STEADY_FOR: i64 = 1_000_000;
+
+/// The apparent ages with which a request comes from a right clock.
+const PROMPT: Range<i64> = -(JITTER as i64)..2_000_000;
 
 /// The fastest request of one or two such periods shows the client's clock. It hardly drifts meanwhile.
 const PERIOD: i64 = 10_000_000;
@@ -21,6 +25,10 @@ const DELAY_MAX: u64 = 100_000;
 #[derive(Clone, Copy, Debug)]
 pub struct DriverClock {
     opened_at: i64,
+    /// When the first request arrived.
+    first_at: Option<i64>,
+    /// Whether `offset` can be trusted.
+    is_known: bool,
     /// The node's time minus the client's.
     offset: i64,
     /// Since when the requests have seemed late, and the offset that would explain it.
@@ -34,7 +42,15 @@ pub struct DriverClock {
 impl DriverClock {
     /// The clock of a connection that opens at `now`, by the node's calendar.
     pub fn new(now: Micros) -> Self {
-        Self { opened_at: now.0.cast_signed(), offset: 0, late: None, period: 0, fastest: [i64::MAX; 2] }
+        Self {
+            opened_at: now.0.cast_signed(),
+            first_at: None,
+            is_known: false,
+            offset: 0,
+            late: None,
+            period: 0,
+            fastest: [i64::MAX; 2],
+        }
     }
 
     /// The age that a request has at least, because an earlier one has arrived that much faster.
@@ -50,8 +66,10 @@ impl DriverClock {
         Micros(if delay <= DELAY_MAX { delay } else { 0 })
     }
 
-    /// The likely age of a request with this `timestamp` that arrives at `now`. The client's clock counts as right until
-    /// the requests show that it is not. If it is wrong and the first request is delayed, the age is too low.
+    /// The likely age of a request with this `timestamp` that arrives at `now`.
+    ///
+    /// The first requests cannot tell a wrong clock from a delay, and may have both. Unless one of them seems prompt, they
+    /// get the highest age that the connection allows. A clock that is ahead by just the delay looks like a right one.
     pub fn age(&mut self, now: Micros, timestamp: i64) -> Micros {
         let now = now.0.cast_signed();
         let sample = now.saturating_sub(timestamp);
@@ -69,7 +87,10 @@ impl DriverClock {
             }
             _ => Some((now, sample)),
         };
-        Micros(sample.abs_diff(self.offset))
+        let first_at = *self.first_at.get_or_insert(now);
+        self.is_known |= PROMPT.contains(&sample) || now - first_at >= STEADY_FOR;
+        let age = sample.abs_diff(self.offset);
+        Micros(if self.is_known { age } else { age.max(now.abs_diff(self.opened_at - RESENT_WITHIN)) })
     }
 }
 
@@ -89,13 +110,14 @@ mod tests {
 
     #[test]
     fn the_requests_that_waited_for_a_frozen_node_are_old_even_if_they_are_the_first() {
-        assert_eq!(ages([(90, 30), (90, 30), (90, 85), (91, 91)]), [60, 60, 5, 0]);
+        assert_eq!(ages([(90, 30), (90, 30), (90, 85), (91, 91)]), [100, 100, 100, 0]);
+        assert_eq!(ages([(1, 1), (90, 30), (90, 85), (91, 91)]), [0, 60, 5, 0]);
     }
 
     #[test]
-    fn a_wrong_clock_makes_no_request_old() {
-        assert_eq!(ages([(1, -3599), (2, -3598), (40, -3590)]), [0, 0, 30]);
-        assert_eq!(ages([(1, 3601), (2, 3602), (40, 3610)]), [0, 0, 30]);
+    fn a_wrong_clock_makes_only_the_first_requests_as_old_as_a_resend_can_be() {
+        assert_eq!(ages([(1, -3599), (2, -3598), (40, -3590)]), [11, 0, 30]);
+        assert_eq!(ages([(1, 3601), (2, 3602), (40, 3610)]), [11, 0, 30]);
     }
 
     #[test]

@@ -333,7 +333,6 @@ fn replies(at: Timestamp) -> Vec<ReplyVerb> {
             no_wait: vec![id(8)],
             coordinator_rejects: Deps::NONE,
             outcome: Some(outcome()),
-            is_stamped: false,
         }),
         ReplyVerb::RecoverNack(RecoverNack { refusal: RecoverRefusal::Rejected, promised: ballot() }),
         ReplyVerb::CheckStatusReply(CheckStatusReply { is_coordinating: true, slices: Vec::new() }),

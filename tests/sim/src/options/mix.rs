@@ -2,7 +2,8 @@
 
 use super::{Generator, Language, Options, Overrides};
 use crate::world::stream;
-use protocol::NodeId;
+use protocol::{NodeId, quorum};
+use std::sync::Arc;
 
 /// Percentages of all runs, of the CQL runs, and of the runs with long outages.
 const WORKERS_PERCENT: u32 = 30;
@@ -12,6 +13,8 @@ const HOLDS_PERCENT: u32 = 30;
 /// Of the runs with lists. An island has few transactions, so that their recoveries meet.
 const DRIVERS_PERCENT: u32 = 40;
 const ISLAND_DRIVERS_PERCENT: u32 = 10;
+/// Of the runs with drivers that can have a small electorate.
+const ELECTORATE_PERCENT: u32 = 50;
 
 impl Options {
     pub(super) fn with_mix(mut self, seed: u64, overrides: &Overrides) -> Self {
@@ -33,6 +36,21 @@ impl Options {
         let is_possible = !matches!(self.language, Language::Cql(_)) && self.txn_count > 0 && !self.has_old_bundles;
         let percent = if self.has_island() { ISLAND_DRIVERS_PERCENT } else { DRIVERS_PERCENT };
         self.has_drivers = is_possible && overrides.has_drivers.unwrap_or(stream(seed, 1060).percent(percent));
+        // A small electorate gives stamped writes their first voters. In the other runs only outages shrink it.
+        let rng = &mut stream(seed, 1062);
+        let is_plain = (self.has_island() || self.generator == Generator::Swarm) && !self.has_feed;
+        if !self.has_drivers || !is_plain || self.layout.shards().len() > 1 || !rng.percent(ELECTORATE_PERCENT) {
+            return self;
+        }
+        let count = self.layout.node_count() as usize;
+        self.electors = Some((quorum::slow_quorum(count) + rng.index(quorum::max_failures(count))) as u32);
+        self.placed()
+    }
+
+    /// Derives the topology from the layout, because case files do not store it.
+    pub(crate) fn placed(mut self) -> Self {
+        let with_electors = self.electors.map(|count| self.layout.with_electors(count));
+        self.topology = Arc::new(with_electors.unwrap_or_else(|| self.layout.topology()));
         self
     }
 

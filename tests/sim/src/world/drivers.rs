@@ -349,10 +349,15 @@ impl World<'_> {
         }
     }
 
-    /// Gives a write to a script's only client, which has a correct clock. It gets its timestamp now.
+    /// Adds a script's only client, whose clock is `ticks` ahead.
+    pub(crate) fn add_scripted_client(&mut self, driver: Driver, ticks: i64) {
+        self.drivers.clients.push(Client { clock_error: ticks * TICK.cast_signed(), ..Client::new(driver) });
+    }
+
+    /// Gives a write to a script's only client, by default one with a correct clock. It gets its timestamp now.
     pub(crate) fn draft_scripted(&mut self, driver: Driver, keys: u8, change: Change) -> usize {
         if self.drivers.clients.is_empty() {
-            self.drivers.clients.push(Client::new(driver));
+            self.add_scripted_client(driver, 0);
         }
         self.draft(0, keys, change)
     }

@@ -220,6 +220,7 @@ impl World<'_> {
             let groups = self.node(node).topology.voting_groups(request.txn_id.epoch(), request.scope.keys());
             // Each rebuild is a process of its own.
             let incarnation = u32::MAX - self.counters.get("disk rebuilt") as u32;
+            self.ghost.lost_disks.insert(node);
             self.ghost.on_request((node, incarnation), &to, request, &groups);
         }
         for peer in to.iter() {

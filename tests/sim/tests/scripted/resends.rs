@@ -4,9 +4,9 @@ use crate::scripted::bundles::{block_key_0, two_shards};
 use crate::scripted::kit::*;
 use protocol::stamp::Change::{Adjusts, Assigns};
 use protocol::stamp::Objection;
-use protocol::{ClientOutcome, NotApplied};
+use protocol::{ClientOutcome, NotApplied, Status};
 use sim::Driver::{Node, Python};
-use sim::Script;
+use sim::{Layout, Script, Setting};
 
 /// Waits for the answer to `op`. Returns `None` if it is applied.
 fn objection_to(script: &mut Script, op: u32) -> Option<Objection> {
@@ -47,7 +47,7 @@ pub(crate) fn attempt_from_a_frozen_node_does_not_undo_a_newer_write() {
 #[test]
 pub(crate) fn resent_transfer_is_applied_once() {
     for (ticks, pause) in (0..10).flat_map(|ticks| [(ticks, 0), (ticks, 3000)]) {
-        let mut script = Script::new(sim::Setting { progress: 50, ..setting() });
+        let mut script = Script::new(Setting { progress: 50, ..setting() });
         let transfer = script.draft(Python, 0b11, Adjusts);
         script.attempt(transfer, 3);
         script.run_for(ticks);
@@ -61,28 +61,37 @@ pub(crate) fn resent_transfer_is_applied_once() {
     }
 }
 
+/// The second attempt is the first request of its connection, so its timestamp alone says nothing about its age. A clock
+/// that is 120 ticks ahead makes it look new.
 #[test]
 pub(crate) fn restarted_replicas_refuse_an_attempt_from_before() {
-    let mut script = Script::new(setting());
-    let transfer = script.draft(Python, 0b1, Adjusts);
-    assert_eq!(send(&mut script, transfer, 1), None);
-    script.run_for(100);
-    for node in [1, 2] {
-        script.kill(node);
-        script.start(node);
+    for clock_error in [0, 120, -3_600_000, -5000, 5000, 3_600_000] {
+        let mut script = Script::new(setting());
+        script.add_client(Python, clock_error);
+        let transfer = script.draft(Python, 0b1, Adjusts);
+        assert_eq!(send(&mut script, transfer, 1), None);
+        script.run_for(20);
+        script.compact(2, script.journal_len(2));
+        script.run_for(80);
+        for node in [1, 2] {
+            script.kill(node);
+            script.start(node);
+        }
+        rule(&mut script, |m| hold_if(m.to == 3));
+        assert_eq!(send(&mut script, transfer, 1), Some(Objection::TooOld));
+        // The node needs a second to learn a wrong clock.
+        script.run_for(if clock_error == 0 { 0 } else { 1000 });
+        let next = script.draft(Python, 0b1, Adjusts);
+        assert_eq!(send(&mut script, next, 1), None);
+        script.finish();
     }
-    rule(&mut script, |m| hold_if(m.to == 3));
-    assert_eq!(send(&mut script, transfer, 1), Some(Objection::TooOld));
-    let next = script.draft(Python, 0b1, Adjusts);
-    assert_eq!(send(&mut script, next, 1), None);
-    script.finish();
 }
 
 /// Only node 2 has voted for the older write when it restarts. A vote of node 1 that comes after the newer write
 /// would place the older one behind it.
 #[test]
 pub(crate) fn restarted_replica_holds_a_newer_write_for_an_unfinished_one() {
-    let mut script = Script::new(sim::Setting { timeout: 200, deadline: 5000, ..quiet() });
+    let mut script = Script::new(Setting { timeout: 200, deadline: 5000, ..quiet() });
     rule(&mut script, |m| hold_if(m.is(&["PreAccept"]) && (m.owner, m.to) != (1, 2)));
     let older = script.draft(Python, 0b1, Assigns);
     let older = script.attempt(older, 1);
@@ -100,6 +109,101 @@ pub(crate) fn restarted_replica_holds_a_newer_write_for_an_unfinished_one() {
     script.run_for(300);
     script.release();
     assert_eq!([older, newer].map(|op| objection_to(&mut script, op)), [None, None]);
+    script.finish();
+}
+
+/// The replicas `voters` miss the first attempt, and vote for the second. They then recover it with one other replica.
+#[test]
+pub(crate) fn recovery_does_not_revive_an_attempt_that_a_minority_has_voted_for() {
+    let cases = [(Layout::Five, None, 1..3, 3), (Layout::Five, Some(4), 1..3, 5), (Layout::Three, Some(2), 1..2, 3)];
+    for (layout, electors, voters, other) in cases {
+        let mut script = Script::new(Setting { layout, electors, ..quiet() });
+        let missed = voters.clone();
+        rule(&mut script, move |m| drop_if(missed.contains(&m.to)));
+        let transfer = script.draft(Python, 0b1, Adjusts);
+        assert_eq!(send(&mut script, transfer, other), None);
+        let reached = voters.clone();
+        rule(&mut script, move |m| drop_if(!reached.contains(&m.to)));
+        let repeat = script.attempt(transfer, other);
+        script.run_for(5);
+        script.kill_coordination(repeat);
+        assert!(voters.clone().all(|node| count(&script, node, id_of(&script, repeat), "PreAcceptOk") == 1));
+        rule(&mut script, move |m| drop_if(!voters.contains(&m.to) && m.to != other));
+        script.progress_check(1, repeat);
+        script.run_for(500);
+        assert_eq!(command(&script, 1, repeat).status(), Status::Invalidated);
+        script.release();
+        script.finish();
+    }
+}
+
+#[test]
+fn stamped_write_takes_the_fast_path_with_all_five_votes_and_the_medium_path_with_four() {
+    for (silent, path) in [(0, "path fast"), (5, "path medium")] {
+        let mut script = Script::new(Setting { layout: Layout::Five, ..setting() });
+        rule(&mut script, move |m| drop_if(m.to == silent));
+        let transfer = script.draft(Python, 0b1, Adjusts);
+        assert_eq!(send(&mut script, transfer, 1), None);
+        assert_eq!(script.counters().get(path), 1);
+        script.release();
+        script.finish();
+    }
+}
+
+/// The layouts 1 + 1 + 1, 2 + 2 + 1 and 3 + 3 + 3, each with its number of nodes and of electors.
+const SMALL_ELECTORATES: [(Layout, u32, u32); 3] = [(Layout::Three, 3, 2), (Layout::Five, 5, 4), (Layout::Nine, 9, 6)];
+
+/// Node `count` coordinates. As it is no elector, it is not privileged.
+fn with_first_voters(layout: Layout, electors: u32) -> Script {
+    Script::new(Setting { layout, electors: Some(electors), is_privileged: true, ..quiet() })
+}
+
+/// Only the electors hear of the write, and only its first voters of the decision. Every majority then recovers it.
+#[test]
+pub(crate) fn answered_write_with_first_voters_survives_the_loss_of_any_minority() {
+    for (layout, count, electors) in SMALL_ELECTORATES {
+        for quorum in (0u32..1 << count).filter(|nodes| nodes.count_ones() == count / 2 + 1) {
+            let mut script = with_first_voters(layout, electors);
+            rule(&mut script, move |m| {
+                let is_first = m.to <= count - electors;
+                drop_if(
+                    m.is(&["Apply"]) || (m.is(&["PreAccept"]) && m.to > electors) || (m.is(&["Accept"]) && !is_first),
+                )
+            });
+            let transfer = script.draft(Python, 0b1, Adjusts);
+            let op = script.attempt(transfer, count);
+            assert_eq!(objection_to(&mut script, op), None);
+            assert_eq!(script.counters().get("path fast"), 1);
+            script.kill_coordination(op);
+            let is_heard = move |node: u32| quorum >> (node - 1) & 1 == 1;
+            rule(&mut script, move |m| drop_if(!is_heard(m.to)));
+            let recoverer = (1..=electors).find(|node| is_heard(*node)).expect("an electorate is a majority");
+            script.progress_check(recoverer, op);
+            script.run_for(300);
+            assert_eq!(script.list(recoverer, 0), [op], "{quorum:b}");
+            script.release();
+            script.finish();
+        }
+    }
+}
+
+/// The second attempt reaches only its first voter, which has missed the first.
+#[test]
+fn recovery_does_not_revive_an_attempt_that_only_its_first_voter_has_admitted() {
+    let mut script = with_first_voters(Layout::Three, 2);
+    rule(&mut script, |m| drop_if(m.to == 1));
+    let transfer = script.draft(Python, 0b1, Adjusts);
+    assert_eq!(send(&mut script, transfer, 3), None);
+    rule(&mut script, |m| drop_if(m.to != 1));
+    let repeat = script.attempt(transfer, 3);
+    script.run_for(5);
+    script.kill_coordination(repeat);
+    assert_eq!(count(&script, 1, id_of(&script, repeat), "PreAcceptOk"), 1);
+    rule(&mut script, |m| drop_if(m.to == 2));
+    script.progress_check(1, repeat);
+    script.run_for(500);
+    assert_eq!(command(&script, 1, repeat).status(), Status::Invalidated);
+    script.release();
     script.finish();
 }
 
