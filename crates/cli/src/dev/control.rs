@@ -29,6 +29,8 @@ pub(crate) enum Command {
     Cut {
         /// One of the names of --regions.
         region: String,
+        /// Cut only the link to this region.
+        other: Option<String>,
     },
     /// Connect all regions of the running cluster again.
     Heal,
@@ -37,7 +39,11 @@ pub(crate) enum Command {
 /// Asks the `accordd dev` that runs in `dir` for the change.
 pub(super) fn send(command: &Command, dir: &Path) -> Result<u8, Error> {
     let (request, report) = match command {
-        Command::Cut { region } => {
+        Command::Cut { region, other: Some(other) } => (
+            format!("cut {region} {other}"),
+            format!("the link between {region} and {other} is cut until `accordd dev heal --dir {}`\n", dir.display()),
+        ),
+        Command::Cut { region, other: None } => {
             (format!("cut {region}"), format!("{region} is cut off until `accordd dev heal --dir {}`\n", dir.display()))
         }
         Command::Heal => ("heal".to_owned(), "all regions are connected\n".to_owned()),
@@ -96,8 +102,11 @@ pub(super) async fn serve(listener: UnixListener, regions: Regions) {
 async fn answer(mut stream: UnixStream, regions: &Regions) -> io::Result<()> {
     let mut request = String::new();
     (&mut stream).take(REQUEST_BYTES_MAX).read_to_string(&mut request).await?;
-    let outcome = if let Some(region) = request.strip_prefix("cut ") {
-        regions.cut(region)
+    let outcome = if let Some(names) = request.strip_prefix("cut ") {
+        match names.split_once(' ') {
+            Some((region, other)) => regions.cut(region, Some(other)),
+            None => regions.cut(names, None),
+        }
     } else if request == "heal" {
         regions.heal();
         Ok(())

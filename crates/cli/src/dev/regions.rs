@@ -164,17 +164,19 @@ impl Regions {
         Ok(Self { links, names })
     }
 
-    /// Stops all data between `region` and the others. Its clients still reach it.
-    pub(super) fn cut(&self, region: &str) -> Result<(), String> {
+    /// Stops all data between `region` and the `other`, or else all others. Its clients still reach it.
+    pub(super) fn cut(&self, region: &str, other: Option<&str>) -> Result<(), String> {
         let known = BTreeSet::from_iter(self.names.values().map(String::as_str));
-        if !known.contains(region) {
-            return Err(format!("there is no region {region:?}; the regions are {}", Vec::from_iter(known).join(", ")));
+        if let Some(name) = std::iter::once(region).chain(other).find(|name| !known.contains(name)) {
+            return Err(format!("there is no region {name:?}; the regions are {}", Vec::from_iter(known).join(", ")));
         }
-        if known.len() == 1 {
+        if known.len() == 1 || other == Some(region) {
             return Err("there is no other region to cut it off from".to_owned());
         }
         for (inside, _) in self.names.iter().filter(|(_, name)| *name == region) {
-            for (outside, _) in self.names.iter().filter(|(_, name)| *name != region) {
+            for (outside, _) in
+                self.names.iter().filter(|(_, name)| other.map_or(*name != region, |other| *name == other))
+            {
                 self.links.silence((*inside, *outside));
                 self.links.silence((*outside, *inside));
             }
