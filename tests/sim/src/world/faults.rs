@@ -37,7 +37,12 @@ impl World<'_> {
         match fault {
             Fault::Crash { tail, down } => return self.end_node(node, tail, down, class),
             Fault::FailSync { tail, down } => self.node(node).next_sync_fails = Some((tail, down)),
-            Fault::Pause(ticks) => self.node(node).stall = Stall { until: until(ticks), step: None },
+            Fault::Pause(ticks) => {
+                // The events of an earlier pause stay deferred until its end, which the checkers must know.
+                let stall = &mut self.node(node).stall;
+                let earlier = if stall.step.is_none() { stall.until } else { 0 };
+                *stall = Stall { until: until(ticks).max(earlier), step: None };
+            }
             Fault::HangSync(ticks) => {
                 let state = self.node(node);
                 state.hung_until = until(ticks);
