@@ -24,7 +24,7 @@ pub use pause::Pause;
 pub use recording::{ProbeRecording, Recorded, StartRecording, TakeRecording};
 pub use rewrite::{RewritesLeft, Survivors};
 pub use rows::{DropTables, Release, Seal, StoreRows};
-pub use snapshot::{ActorSnapshot, GetHotKeys, GetPins, GetSnapshot, PinStatus};
+pub use snapshot::{ActorSnapshot, FindStuck, GetHotKeys, GetPins, GetSnapshot, PinStatus};
 
 use crate::{CommandStore, StoreInput};
 use actix::{Actor, Addr, AsyncContext, Context, Handler, SpawnHandle};

@@ -246,6 +246,7 @@ fn merge_recover(a: RecoverOk, b: RecoverOk) -> RecoverOk {
         no_wait: high.no_wait.into_iter().chain(low.no_wait).collect(),
         coordinator_rejects: high.coordinator_rejects.union(&low.coordinator_rejects),
         outcome: high.outcome.or(low.outcome),
+        parts: protocol::bundle::Parts::joined(high.parts, low.parts),
     }
 }
 
@@ -499,6 +500,7 @@ mod tests {
             wait: deps(token, &[at]),
             no_wait: vec![id(at)],
             coordinator_rejects: deps(token, &[at]),
+            parts: None,
             outcome: None,
         }
     }

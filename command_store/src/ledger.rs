@@ -6,7 +6,7 @@
 use protocol::message::Period;
 use protocol::{Epoch, Shard, paranoid};
 use protocol::{Hlc, Key, Micros, TxnId, invariant};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The garbage-collection state of a transaction at one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +26,15 @@ struct PeriodCounts {
     sum: u64,
     /// The keys to visit when the period is garbage-collected. May contain duplicates.
     keys: Vec<Key>,
+}
+
+/// The open transactions of one period and epoch.
+pub(crate) struct OpenPeriod {
+    pub(crate) start: Hlc,
+    /// Once for each key.
+    pub(crate) count: u64,
+    /// Each key with its share of `count`.
+    pub(crate) keys: Vec<(Key, u64)>,
 }
 
 /// The counts of one store, by shard index, period number and the epoch of the ids.
@@ -94,10 +103,46 @@ impl Ledger {
         })
     }
 
-    /// The start of the first period in which `shard` has an open transaction.
-    pub(crate) fn first_open(&self, shard: usize) -> Option<Hlc> {
-        let mut periods = self.by_period.range((shard, 0, Epoch(0))..(shard + 1, 0, Epoch(0)));
+    /// The start of the first period in which `shard` has an open transaction, of those that begin at `from` or later.
+    pub(crate) fn first_open(&self, shard: usize, from: Hlc) -> Option<Hlc> {
+        let mut periods = self.by_period.range((shard, from.0 / self.period, Epoch(0))..(shard + 1, 0, Epoch(0)));
         periods.find(|(_, counts)| counts.open > 0).map(|((_, number, _), _)| Hlc(number * self.period))
+    }
+
+    /// The periods of `shard` below `bound` that have open transactions of epochs below `before`, in order. `count_open`
+    /// counts those at one key, for the start of a period and an epoch.
+    ///
+    /// The keys that are found move to the front of their period, so that the next search takes only their time.
+    pub(crate) fn open_periods(
+        &mut self,
+        shard: usize,
+        (bound, before): (Hlc, Epoch),
+        count_open: impl Fn(&Key, Hlc, Epoch) -> u64,
+    ) -> Vec<OpenPeriod> {
+        let mut periods = Vec::new();
+        let all = self.by_period.range_mut((shard, 0, Epoch(0))..(shard, bound.0 / self.period, Epoch(0)));
+        for ((_, number, epoch), counts) in all.filter(|((.., epoch), counts)| counts.open > 0 && *epoch < before) {
+            let mut period = OpenPeriod { start: Hlc(number * self.period), count: counts.open, keys: Vec::new() };
+            let mut seen = BTreeSet::new();
+            let mut found = 0;
+            for index in 0..counts.keys.len() {
+                let key = &counts.keys[index];
+                let count = if seen.contains(key) { 0 } else { count_open(key, period.start, *epoch) };
+                if count == 0 {
+                    continue;
+                }
+                seen.insert(key.clone());
+                period.keys.push((key.clone(), count));
+                counts.keys.swap(period.keys.len() - 1, index);
+                found += count;
+                if found >= period.count {
+                    break;
+                }
+            }
+            paranoid!(found == period.count, "the ledger counts the open entries of its keys");
+            periods.push(period);
+        }
+        periods
     }
 
     /// The keys of one period, sorted and unique.

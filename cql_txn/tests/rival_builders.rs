@@ -22,7 +22,7 @@ fn two_builders_get_through_a_partition_that_takes_several_reports() {
         let schema = world.schema();
         let builder = &mut builders[usize::from(schema.version.is_multiple_of(2))];
         builder.set_cluster_version(world.version);
-        let result = match builder.poll(now, &schema, &|_, _| true) {
+        let result = match builder.poll(now, &schema, &|_, _, _| true) {
             Some(BuildTask::List(list)) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),
             Some(BuildTask::Transact(bound)) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),
             // It waits for the other to report again.
@@ -46,7 +46,7 @@ fn a_builder_takes_over_only_while_the_one_before_it_makes_no_progress() {
     let mut seconds_at_work = Vec::new();
     for second in 0..60 {
         let now = Micros::from_secs(second);
-        while let Some(task) = builder.poll(now, &world.schema(), &|_, _| true) {
+        while let Some(task) = builder.poll(now, &world.schema(), &|_, _, _| true) {
             seconds_at_work.push(second);
             let result = match task {
                 BuildTask::List(list) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),

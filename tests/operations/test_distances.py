@@ -116,7 +116,7 @@ class DistanceTest(OperationsTest):
             self.assertEqual(read(first, f"{text} USING SNAPSHOT"), (rows, None), text)
 
     def test_the_table_option_makes_only_the_local_levels_local(self) -> None:
-        _, first, last = self.begin((1, 1, 1))
+        nodes, first, last = self.begin((1, 1, 1))
         for text, error in [
             ("ALTER TABLE k.t WITH local_reads = 'soon'", ConfigurationException | InvalidRequest),
             ("ALTER MATERIALIZED VIEW k.by_v WITH local_reads = '5s'", InvalidRequest),
@@ -138,6 +138,9 @@ class DistanceTest(OperationsTest):
             self.assertEqual(read(last, text, ConsistencyLevel.QUORUM), (rows, None), text)
         last.execute("ALTER TABLE k.t WITH local_reads = 'off'")
         self.assertEqual(read(last, "SELECT p FROM k.t WHERE p = 3"), ([3], None))
+        self.box.run("dev", "cut", "c")
+        alter = ("cql", *nodes.contacts([1]), "--timeout=60", "-e", "ALTER TABLE k.t WITH local_reads = 'off'")
+        wait_until("it warns", lambda: "within the old bound" in self.box.attempt(*alter).stderr)
 
     def test_programs_read_near_replicas_and_commit_checks_them(self) -> None:
         nodes, first, last = self.begin((1, 1, 1))

@@ -1,13 +1,14 @@
-"""A cluster loses one of three regions under load, and gets it back. Needs `cc`."""
+"""A cluster loses one of three regions or a link between two under load, and gets it back or gives it up. Needs `cc`."""
 
 import json
 import re
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from signal import SIGCONT, SIGSTOP
 from threading import Event, Thread
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from cassandra.cluster import ExecutionProfile, Session
 from cassandra.policies import FallthroughRetryPolicy, RoundRobinPolicy
@@ -27,6 +28,11 @@ TABLES = """CREATE TABLE k.counts (p int PRIMARY KEY, n int);
     INSERT INTO k.counts (p, n) VALUES (1, 0); INSERT INTO k.counts (p, n) VALUES (2, 0)"""
 VIEW = "CREATE MATERIALIZED VIEW k.by_v AS SELECT * FROM k.log WHERE v IS NOT NULL AND p IS NOT NULL PRIMARY KEY (v, p)"
 FEED = "SELECT {} FROM accord.feed WHERE tables = 'k.log' AND after = '{}'"
+# A coordinator that gives up needs a quorum at one key of its choice, which is nearly always one of `home` here.
+SPANNING = f"""BEGIN TRANSACTION
+    {"".join(f"UPDATE home.t SET n = 0 WHERE p = {key};" for key in range(10, 110))}
+    UPDATE home.t SET n -= 1 WHERE p = 1; UPDATE k.shared SET n += 1 WHERE p = 1;
+COMMIT TRANSACTION"""
 SHORT_WAITS = '[timeouts]\ngc_margin = "500ms"\n'
 
 
@@ -65,6 +71,16 @@ class Regions(regions.Regions):
 
     def cql(self, text: str) -> list[str]:
         return self.box.run(*self.shell(text)).splitlines()[1:]
+
+    def finds(self, region: str, text: str, pattern: str) -> bool:
+        ran = self.box.attempt("cql", *self.contacts(self.nodes_in(region)[:1]), "--format=csv", "-e", text)
+        return bool(re.search(pattern, ran.stdout, re.MULTILINE))
+
+    def listing(self, region: str) -> dict[str, Any]:
+        return json.loads(self.box.run("node", *self.contacts(self.nodes_in(region)[:1]), "list", "--json"))
+
+    def epoch(self) -> int:
+        return max(self.listing(region)["epoch"] for region in regions.REGIONS)
 
 
 class Count(NamedTuple):
@@ -192,6 +208,93 @@ class OutageTest(OperationsTest):
         self.assert_strictly_serializable(load)
         self.box.run("check", config)
         self.assertNotRegex(nodes.log(nodes.others[0]), "is_moving=true", "no node has compared its rows")
+
+    def outlast_cut_link(self, sizes: tuple[int, ...], link: str, has_short_waits: bool = False) -> None:
+        nodes, load = self.begin(sizes, has_short_waits)
+        cursor = nodes.cql(FEED.format("cursor", "now") + " LIMIT 1")[0]
+        first_epoch = nodes.epoch()
+        self.box.run("dev", "cut", *link)
+        wait_until("the cut is noticed", lambda: not all(node["up"] for node in nodes.listing(link[0])["nodes"]))
+        count = len(load.logged) + 1
+        wait_until("a write during the cut", lambda: len(load.logged) >= count or load.errors)
+        key = load.logged[-1]
+        reads = {
+            f"SELECT p FROM k.log WHERE p IN (-1, {key}) USING SNAPSHOT": f"^{key}$",
+            f"SELECT p FROM k.log WHERE p = {key} USING SNAPSHOT WITHIN 5s": f"^{key}$",
+            FEED.format("event", cursor): f'""p"": ?{key}\\b',
+        }
+        for region in regions.REGIONS:
+            for text, pattern in reads.items():
+                wait_until(f"{text} works in {region}", partial(nodes.finds, region, text, pattern))
+        nodes.cql(VIEW)
+        lag = "accordd_gc_watermark_age_microseconds"
+        cut_at = time.monotonic()
+        wait_until("garbage is collected", lambda: nodes.metric(1, lag) < (time.monotonic() - cut_at) * 1e6)
+        self.assertLessEqual(nodes.epoch(), first_epoch + (8 if len(nodes.ids) > 3 else 4))
+        self.assertEqual(nodes.total("accordd_cluster_absent_nodes"), 0)
+        nodes.heal()
+        load.stop()
+        self.assert_strictly_serializable(load)
+        self.box.run("check", "--config=accordd-dev/cluster.toml")
+
+    def test_five_nodes_with_a_cut_link_and_short_waits(self) -> None:
+        self.outlast_cut_link((2, 2, 1), "ac", has_short_waits=True)
+
+    def test_three_nodes_without_the_link_ab(self) -> None:
+        self.outlast_cut_link((1, 1, 1), "ab")
+
+    def test_three_nodes_without_the_link_ac(self) -> None:
+        self.outlast_cut_link((1, 1, 1), "ac")
+
+    def test_three_nodes_without_the_link_bc(self) -> None:
+        self.outlast_cut_link((1, 1, 1), "bc")
+
+    def test_five_nodes_without_the_link_ab(self) -> None:
+        self.outlast_cut_link((2, 2, 1), "ab")
+
+    def test_five_nodes_without_the_link_ac(self) -> None:
+        self.outlast_cut_link((2, 2, 1), "ac")
+
+    def test_five_nodes_without_the_link_bc(self) -> None:
+        self.outlast_cut_link((2, 2, 1), "bc")
+
+    def test_a_region_that_never_returns_stops_only_its_transactions_and_is_abandoned(self) -> None:
+        nodes, load = self.begin((2, 2, 1), has_short_waits=True)
+        nodes.cql("""CREATE KEYSPACE home WITH replication = {'class': 'NetworkTopologyStrategy', 'a': 2};
+            CREATE TABLE home.t (p int PRIMARY KEY, n int); CREATE TABLE k.shared (p int PRIMARY KEY, n int);
+            INSERT INTO home.t (p, n) VALUES (1, 0); INSERT INTO k.shared (p, n) VALUES (1, 0);
+            INSERT INTO k.shared (p, n) VALUES (2, 0)""")
+        cursor = nodes.cql(FEED.format("cursor", "now") + " LIMIT 1")[0]
+        first = nodes.connect(1)
+        spanning = first.prepare(SPANNING)
+        nodes.lose_first("hung")
+        for _ in range(3):
+            first.execute_async(spanning)
+        status = ("status", *nodes.contacts([3]))
+        stuck = r"transaction \S+ on table k.shared.* waits for keyspace home.*`accordd node abandon 1 2`"
+        wait_until("status names it", lambda: re.search(stuck, self.box.attempt(*status).stdout))
+        nodes.kill(*nodes.first)
+        features = self.features(nodes, load, cursor)
+        del features["the continuous backup"]
+        for feature, works in features.items():
+            wait_until(f"{feature} works", works)
+        self.assertEqual(nodes.cql("SELECT n FROM k.shared WHERE p IN (2, 3) USING SNAPSHOT"), ["0"])
+        self.assert_fails(1, "cannot finish", *nodes.shell("SELECT n FROM k.shared USING SNAPSHOT"))
+        backup = self.box.attempt("backup", "create", "b", *nodes.contacts(nodes.others), "--skip-unavailable")
+        self.assertRegex(backup.stdout + backup.stderr, "(?s)left out: table home.t.*lacks transaction")
+        node = ("node", *nodes.contacts([3]))
+        self.assert_fails(1, stuck, *node, "fence", "--data-centre=a")
+
+        self.assert_fails(1, "still reaches node 5", *node, "abandon", "5", "--yes")
+        self.assert_fails(2, "(?s)Keyspace home loses all its rows.*--yes", *node, "abandon", "--data-centre=a")
+        abandon = (*node, "abandon", "--data-centre=a", "--yes", "--no-wait")
+        self.assertRegex(self.box.run(*abandon), "1 +leaving")
+        wait_until("it has finished", lambda: nodes.finds("b", "SELECT n FROM k.shared USING SNAPSHOT", "^0\n0$"))
+        wait_until("the nodes have left", lambda: nodes.listing("b")["nodes"][0]["state"] == "left")
+        self.assertRegex(self.box.run(*abandon), "2 +left")
+        self.assertEqual(nodes.cql("INSERT INTO home.t (p, n) VALUES (2, 5); SELECT p FROM home.t"), ["2"])
+        load.stop()
+        self.assert_strictly_serializable(load)
 
     def test_five_nodes_with_short_waits(self) -> None:
         self.outlast((2, 2, 1), "cut", has_short_waits=True)

@@ -277,6 +277,8 @@ python_tests! { half_dead = "tests.operations.test_neither_up_nor_dead.HalfDeadT
 
 python_tests! { regional_outage = "tests.operations.test_regions.OutageTest":
     five_nodes_with_short_waits,
+    five_nodes_with_a_cut_link_and_short_waits,
+    a_region_that_never_returns_stops_only_its_transactions_and_is_abandoned,
 }
 
 python_tests! { sites = "tests.operations.test_regions.SiteTest":
@@ -386,6 +388,12 @@ mod exhaustive {
 
     python_tests! { regional_outage = "tests.operations.test_regions.OutageTest":
         three_nodes_killed,
+        three_nodes_without_the_link_ab,
+        three_nodes_without_the_link_ac,
+        three_nodes_without_the_link_bc,
+        five_nodes_without_the_link_ab,
+        five_nodes_without_the_link_ac,
+        five_nodes_without_the_link_bc,
         three_nodes_frozen,
         three_nodes_cut,
         five_nodes_killed,

@@ -3,7 +3,7 @@
 use super::{CommandStoreActor, Log};
 use crate::Cut;
 use actix::{Context, Handler, Message, MessageResult};
-use protocol::{Bytes, Hlc, Key, RoutingKey, Timestamp};
+use protocol::{Bytes, Hlc, Key, RoutingKey, Timestamp, TxnId};
 use std::collections::BTreeMap;
 
 /// A recording is abandoned once it has this many bytes.
@@ -59,15 +59,20 @@ impl<L: Log> Handler<StartRecording> for CommandStoreActor<L> {
 }
 
 /// Limits a recording to the writes below a point, if one is given. Returns their number with the store's state at the
-/// same instant, or `None` if the recording was abandoned. The highest time includes the node's clock.
+/// same instant, or `None` if the recording was abandoned. The highest time includes the node's clock. The last field
+/// has the transactions that the backup leaves out.
 #[derive(Message)]
 #[rtype(result = "Option<(u64, Cut)>")]
-pub struct ProbeRecording(pub u64, pub Option<Hlc>);
+pub struct ProbeRecording(pub u64, pub Option<Hlc>, pub Option<Vec<TxnId>>);
 
 impl<L: Log> Handler<ProbeRecording> for CommandStoreActor<L> {
     type Result = MessageResult<ProbeRecording>;
 
-    fn handle(&mut self, ProbeRecording(number, point): ProbeRecording, _: &mut Context<Self>) -> Self::Result {
+    fn handle(
+        &mut self,
+        ProbeRecording(number, point, left_out): ProbeRecording,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
         let runner = &mut *self.0.borrow_mut();
         if runner.has_failed {
             return MessageResult(None);
@@ -79,7 +84,7 @@ impl<L: Log> Handler<ProbeRecording> for CommandStoreActor<L> {
             recording.point = point;
             recording.writes.retain(|(at, _)| at.hlc() < point);
         }
-        let cut = runner.machine.cut_of(recording.point, &recording.is_awaited);
+        let cut = runner.machine.cut_of(recording.point, &recording.is_awaited, left_out.as_deref());
         let highest = cut.highest.max(runner.clock.read((runner.callbacks.now)()));
         MessageResult(Some((recording.writes.len() as u64, Cut { highest, ..cut })))
     }

@@ -3,7 +3,7 @@
 use super::{CommandStoreActor, Log};
 use crate::{HotKey, PinnedSnapshot, StoreSnapshot};
 use actix::{Context, Handler, Message, MessageResult};
-use protocol::{Hlc, TableId};
+use protocol::{Hlc, Key, NodeSet, TableId, TxnId};
 use row_store::RowsUsage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,5 +84,18 @@ impl<L: Log> Handler<GetHotKeys> for CommandStoreActor<L> {
 
     fn handle(&mut self, GetHotKeys(since, most): GetHotKeys, _: &mut Context<Self>) -> Self::Result {
         MessageResult(self.0.borrow().machine.hot_keys(since, most))
+    }
+}
+
+/// Asks for [`crate::CommandStore::find_stuck`].
+#[derive(Message)]
+#[rtype(result = "Vec<(TxnId, Key)>")]
+pub struct FindStuck(pub NodeSet);
+
+impl<L: Log> Handler<FindStuck> for CommandStoreActor<L> {
+    type Result = MessageResult<FindStuck>;
+
+    fn handle(&mut self, FindStuck(down): FindStuck, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.0.borrow().machine.find_stuck(&down))
     }
 }

@@ -7,6 +7,9 @@ use protocol::{CommandDiff, DepsKnown, Hooks, Mutant, Scope, Status, TxnId};
 impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_apply(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: Scope, apply: Apply) {
         let race = self.known(reply_to.txn_id).promised() > apply.ballot;
+        if race && self.has_abandoned_key(reply_to.txn_id) && !self.hooks.mutant(Mutant::LateOutcomeTaken) {
+            return;
+        }
         let taken = self.take_apply(turn, reply_to.txn_id, &scope, apply);
         let Some(outcome) = taken else { return };
         let is_repeated = outcome != ApplyOutcome::Stored;

@@ -8,6 +8,7 @@ use protocol::{
     ChangeLog, DroppedTables, Effect, Hlc, Hooks, Key, Micros, Mutant, Range, RowQuery, TableId, TxnId, TxnKind,
     first_time_at,
 };
+use std::sync::Arc;
 
 /// How long writes without a change may still start on a table that has become captured. Coordinators learn of the
 /// schema meanwhile, so that clients see no refusals.
@@ -81,8 +82,10 @@ impl<H: Hooks> CommandStore<H> {
         let close = read.close.min(turn.hlc.read(turn.now));
         let ranges = &read.fetch.ranges;
         self.raise_vote_floor(turn, ranges[0], close);
-        let shards = || ranges.iter().flat_map(|range| self.config.topology.shards_in(*range));
-        let first_open = shards().filter_map(|(index, _)| self.ledger.first_open(index)).min();
+        let topology = Arc::clone(&self.config.topology);
+        let shards = || ranges.iter().flat_map(|range| topology.shards_in(*range));
+        let now = turn.hlc.read(turn.now);
+        let first_open = shards().filter_map(|(index, _)| self.first_open(index, &read.tables, now)).min();
         let first_open = first_open.filter(|_| !self.hooks.mutant(Mutant::FeedPassesUnfinished));
         let resolved = self.watermarks.vote_floor().min(first_open.unwrap_or(Hlc(u64::MAX)));
         let is_drained = first_open.is_none_or(|first| first > self.capture.evaded_through);
@@ -98,7 +101,6 @@ impl<H: Hooks> CommandStore<H> {
             read.until = read.until.min(log.position(first_time_at(resolved)));
         } else if !self.hooks.mutant(Mutant::SnapshotReadsStaleRows) {
             // A returning replica may have rows whose deletion it has missed. The current replicas have all writes.
-            let topology = &self.config.topology;
             let node = self.config.node;
             read.fetch.ranges.retain(|range| !topology.shards_in(*range).any(|(_, shard)| shard.has_fenced(node)));
         }

@@ -35,6 +35,7 @@ mod rewrite;
 mod snapshot;
 mod split;
 mod stamps;
+mod stuck;
 mod sync_point;
 mod update;
 mod views;

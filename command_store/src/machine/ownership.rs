@@ -148,6 +148,12 @@ impl<H: Hooks> CommandStore<H> {
         is_unmarked.then_some(bound)
     }
 
+    /// Whether the operator has given up a shard of `id`. A recovery then computes the outcome without that shard's rows,
+    /// so the store takes none of a lower ballot (see `lost.rs` of the coordinator).
+    pub(super) fn has_abandoned_key(&self, id: TxnId) -> bool {
+        self.known(id).scope().is_some_and(|scope| self.config.topology.has_abandoned(id, scope.keys()))
+    }
+
     pub(super) fn has_no_key(&self, id: TxnId, scope: &Scope) -> bool {
         !scope.keys().iter().any(|key| self.owns(id, key))
     }

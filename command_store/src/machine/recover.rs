@@ -8,6 +8,7 @@ use protocol::{
     invariant, paranoid,
 };
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What the local conflicts prove about the fast path of the recovered transaction.
 #[derive(Default)]
@@ -93,6 +94,7 @@ impl<H: Hooks> CommandStore<H> {
             no_wait: evidence.no_wait,
             coordinator_rejects: to_deps(evidence.coordinator_rejects),
             outcome: command.outcome().cloned(),
+            parts: command.parts().filter(|_| self.has_abandoned_key(id)).map(|parts| Arc::new(parts.clone())),
         }
     }
 

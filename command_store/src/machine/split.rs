@@ -48,6 +48,9 @@ impl<H: Hooks> CommandStore<H> {
     pub(super) fn on_split(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, scope: &Scope, split: Split) {
         let id = reply_to.txn_id;
         let Split { stable, mut data } = split;
+        if self.known(id).promised() > stable.ballot && self.has_abandoned_key(id) {
+            return;
+        }
         let reads = stable.readers.contains(self.config.node);
         let at = stable.execute_at;
         let is_taken = matches!(self.take_stable(turn, id, scope, stable), Ok(()) | Err(CommitOutcome::AlreadyDone));

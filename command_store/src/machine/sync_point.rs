@@ -31,17 +31,22 @@ impl<H: Hooks> CommandStore<H> {
         self.answer(turn, reply_to, ReplyVerb::Closed(Closed { bound }), !is_new);
     }
 
-    pub(super) fn on_settle(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, settle: &Settle) {
+    pub(super) fn on_settle(&mut self, turn: &mut Turn<'_>, reply_to: ReplyTo, settle: &Settle) {
         let gc_before = self.watermarks.gc_before_in(&settle.ranges);
         let periods =
             self.shards_in(&settle.ranges).flat_map(|shard| self.ledger.periods(shard, gc_before, settle.bound));
         let ahead = settle.ranges.iter().flat_map(|range| self.watermarks.gc_above(*range, gc_before)).collect();
         // Joining adds up the shards' counts for each period.
-        let counts = Settled { gc_before, periods: periods.collect(), ahead }.join(Settled::default());
+        let mut counts =
+            Settled { gc_before, periods: periods.collect(), ahead, open: Vec::new() }.join(Settled::default());
+        if let Some(except) = &settle.except {
+            self.leave_out(&mut counts, settle, &except.keys);
+            counts.open = self.open_keys(settle, except);
+        }
         self.answer(turn, reply_to, ReplyVerb::Settled(counts), true);
     }
 
-    fn shards_in(&self, ranges: &[Range]) -> impl Iterator<Item = (usize, &Shard)> {
+    pub(super) fn shards_in(&self, ranges: &[Range]) -> impl Iterator<Item = (usize, &Shard)> {
         ranges.iter().flat_map(|range| self.config.topology.shards_in(*range))
     }
 

@@ -29,7 +29,7 @@ fn forget(replica: &mut Replica) {
 
 /// The replica's counts for the first period.
 fn period(replica: &mut Replica) -> Period {
-    match replica.ask(sync_point(), Verb::Settle(Settle { ranges: ranges(), bound: BOUND })) {
+    match replica.ask(sync_point(), Verb::Settle(Settle::new(ranges(), BOUND))) {
         ReplyVerb::Settled(settled) => settled.periods.first().copied().unwrap_or_default(),
         other => panic!("expected Settled, got {other:?}"),
     }

@@ -3,7 +3,7 @@
 use super::await_conflicts::AwaitedConflict;
 use super::subject::Subject;
 use protocol::message::{AwaitUntil, RecoverOk};
-use protocol::{Deps, Hooks, Key, LatestDeps, Mutant, NodeId, StatusPhase, TxnId, VotingGroup, invariant};
+use protocol::{Deps, Hooks, Key, LatestDeps, Mutant, NodeId, Status, StatusPhase, TxnId, VotingGroup, invariant};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The recovery replies, one per replica.
@@ -18,6 +18,11 @@ impl RecoveryReplies {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &RecoverOk> {
         self.0.iter().map(|(_, ok)| ok)
+    }
+
+    /// Whether a replica has the outcome, or knows that there is none.
+    pub(super) fn has_outcome(&self) -> bool {
+        self.iter().any(|ok| ok.outcome.is_some() || ok.status == Status::Invalidated)
     }
 
     fn is_from(&self, node: NodeId) -> bool {

@@ -90,6 +90,8 @@ pub enum CoordinatorInput {
     CatchUp,
     /// Starts a sync point, which advances the GC watermark.
     SyncPoint,
+    /// Starts the sync points of the replica sets with these shards, whose first node does not reach all replicas.
+    SyncPointFor(Vec<Range>),
     /// Starts a sync point that excludes this node, which is being rebuilt. The watermark advances towards `bound` as
     /// far as the other replicas' clocks allow.
     SyncPointWithout {

@@ -310,7 +310,7 @@ impl Inquiring {
 
     /// The decision, if the transaction is a bundle that can be split, is stable at all keys and has no outcome.
     fn stable_bundle(&self, subject: &Subject) -> Option<Decision> {
-        if !subject.can_split() || subject.scope.route().is_none() {
+        if !subject.can_split() || subject.scope.route().is_none() || subject.has_lost_keys {
             return None;
         }
         let is_truncated = self.slices.iter().any(|slice| slice.status == Status::Truncated);

@@ -1,10 +1,14 @@
-//! Finishes a transaction of which one shard has lost its only replica.
+//! Finishes a transaction of which one shard has lost its only replica, or was abandoned by the operator.
 //!
 //! The rebuild of that replica recovers such transactions (see `rebuild/recovery.rs`), but does not wait for a shard
 //! without a quorum. The rebuilt shard then reports the transaction as truncated, although no other has its outcome.
 //! That would prove that it never commits. So the rebuilt node has its bound recorded in the topology before it reports
 //! anything, and below that bound the recovery goes on as the rebuild's would have: the other shards decide, and the lost
 //! partitions read as empty.
+//!
+//! An outcome that was computed from the real rows may still exist, and the transaction must have only one. So every replica
+//! that is left must promise the recovery, and reports such an outcome, or the data of the parts of a bundle. If the shard
+//! was abandoned, the replicas afterwards refuse the outcomes and parts of lower ballots.
 //!
 //! A rebuild before cluster version 6 has left no such mark. Its loss shows only if a replica has committed the transaction.
 
@@ -62,6 +66,10 @@ impl Subject {
         let Some(txn) = &self.txn else { return BTreeMap::new() };
         let served: BTreeSet<&Key> = self.groups.iter().flat_map(|group| &group.keys).collect();
         let lost = self.scope.keys().iter().filter(|key| !served.contains(key));
-        lost.map(|key| (key.clone(), read_lost(env.semantics, txn, key, at))).collect()
+        let read = |key: &Key| {
+            let stored = self.lost_parts.iter().find_map(|parts| parts.data_at(key));
+            stored.cloned().unwrap_or_else(|| read_lost(env.semantics, txn, key, at))
+        };
+        lost.map(|key| (key.clone(), read(key))).collect()
     }
 }

@@ -464,6 +464,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                 }
                 CoordinatorInput::ProgressCheck(check) => self.start_check((now, hlc), out, check),
                 CoordinatorInput::SyncPoint => self.sync_own_shards((now, hlc), out),
+                CoordinatorInput::SyncPointFor(ranges) => self.sync_for_peer((now, hlc), out, &ranges),
                 CoordinatorInput::SyncPointWithout { bound, ranges } => {
                     self.sync_without_self((now, hlc), out, bound, &ranges)
                 }

@@ -13,6 +13,7 @@ use super::propose::{After, Proposal, Proposing};
 use super::stabilise::Stabilising;
 use super::subject::{Round, Subject};
 use super::{Env, Transition};
+use protocol::bundle::Parts;
 use protocol::message::{
     AcceptKind, AwaitUntil, BeginRecovery, RecoverOk, RecoverRefusal, ReplyVerb, StableKind, Verb,
 };
@@ -46,6 +47,7 @@ impl Recovering {
             subject.txn_id
         );
         env.note(Note::RecoveryStarted);
+        subject.drop_lost_groups(env, &subject.marked_keys(env));
         let txn = subject.txn.clone().expect("recovery starts only when the transaction body is known");
         let verb = Verb::BeginRecovery(BeginRecovery { ballot: subject.ballot, txn });
         Self { oks: RecoveryReplies::default(), round: Round::start(subject, env, subject.groups.clone(), verb) }
@@ -61,6 +63,7 @@ impl Recovering {
         match verb {
             ReplyVerb::RecoverOk(ok) if !self.round.tracker.has(from) => {
                 self.round.tracker.succeed(from);
+                subject.lost_parts = Parts::joined(subject.lost_parts.take(), ok.parts.clone());
                 self.oks.push(from, ok);
             }
             ReplyVerb::RecoverNack(nack) if nack.refusal == RecoverRefusal::Retired => self.round.tracker.succeed(from),
@@ -70,7 +73,10 @@ impl Recovering {
             }
             _ => return Transition::Stay,
         }
-        if self.round.tracker.is_reached() { self.decide(subject, env) } else { Transition::Stay }
+        // See `lost.rs`.
+        let needs_all = subject.has_lost_keys && !env.hooks.mutant(Mutant::LostShardHearsQuorum);
+        let has_enough = !needs_all || self.round.tracker.missing().is_empty() || self.oks.has_outcome();
+        if self.round.tracker.is_reached() && has_enough { self.decide(subject, env) } else { Transition::Stay }
     }
 
     pub(super) fn on_timer<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {

@@ -78,6 +78,12 @@ fn regroup<H: Hooks>(phase: &Phase, subject: &mut Subject, env: &mut Env<'_, H>,
     let topology = &env.config.topology;
     let epoch = subject.txn_id.epoch();
     let old = std::mem::replace(&mut subject.groups, groups(env.config, env.hooks, epoch, subject.scope.keys()));
+    let is_abandoned = topology.has_abandoned(subject.txn_id, subject.scope.keys());
+    let is_newly_abandoned = is_abandoned && !before.has_abandoned(subject.txn_id, subject.scope.keys());
+    if is_abandoned {
+        // The new replica may also have another key of the transaction, and its reply would count for both.
+        subject.drop_lost_groups(env, &subject.marked_keys(env));
+    }
     let lost = old.iter().flat_map(|group| {
         group.nodes.iter().filter(|node| !group.keys.iter().all(|key| topology.votes(*node, epoch, key)))
     });
@@ -90,7 +96,7 @@ fn regroup<H: Hooks>(phase: &Phase, subject: &mut Subject, env: &mut Env<'_, H>,
     }
     // The phase's tracker still has the old groups, so it may wait for a set of replicas that no longer exists.
     let is_stuck = old.iter().any(|group| subject.distrusted.count_in(&group.nodes) > group.max_failures());
-    if subject.heard.count_in(&subject.distrusted) == 0 && !is_stuck {
+    if subject.heard.count_in(&subject.distrusted) == 0 && !is_stuck && !is_newly_abandoned {
         return Transition::Stay;
     }
     match phase {

@@ -4,12 +4,14 @@ use super::Env;
 use super::queues::{Arrival, Queues};
 use super::stopwatch::Stopwatch;
 use crate::tracker::{Groups, QuorumTracker};
+use protocol::bundle::Parts;
 use protocol::message::{Message, Request, Verb};
 use protocol::stamp::Stamp;
 use protocol::{
     Ballot, FastPathKind, Hooks, Key, Micros, NodeId, NodeSet, Participants, RequestId, Route, Scope, Timestamp, Txn,
     TxnId, TxnKind, TxnTrace, VotingGroup,
 };
+use std::sync::Arc;
 
 /// A repeated request waits one more timeout for this many bytes of the body and the outcome.
 const BYTES_PER_TIMEOUT: usize = 4 << 20;
@@ -61,6 +63,8 @@ pub(super) struct Subject {
     pub(super) is_contended: bool,
     /// Whether `groups` may leave out a shard that has lost its only replica.
     pub(super) has_lost_keys: bool,
+    /// The parts that replicas have stored of a bundle with lost keys.
+    pub(super) lost_parts: Option<Arc<Parts>>,
     /// The replicas that have replied at this ballot.
     pub(super) heard: NodeSet,
     /// Nodes that have ceased to vote on a key during the coordination. Their replies are ignored.
@@ -96,6 +100,7 @@ impl Subject {
             is_early_check: false,
             is_contended: false,
             has_lost_keys: false,
+            lost_parts: None,
             heard: NodeSet::new(),
             distrusted: NodeSet::new(),
         }

@@ -34,12 +34,23 @@ impl<H: Hooks> Coordinator<H> {
     pub(super) fn sync_own_shards(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
         let sets = self.config.topology.replica_sets().iter();
         let own = sets.filter(|set| set.nodes.iter().next() == Some(self.config.node)).cloned().collect();
+        self.sync_to_lag(turn, out, own);
+    }
+
+    /// Starts the sync points of the replica sets whose first shard is one of `ranges`.
+    pub(super) fn sync_for_peer(&mut self, turn: (Now, &NodeClock), out: &mut Effects, ranges: &[Range]) {
+        let sets = self.config.topology.replica_sets().iter();
+        let wanted = sets.filter(|set| set.ranges.first().is_some_and(|first| ranges.contains(first)));
+        self.sync_to_lag(turn, out, wanted.cloned().collect());
+    }
+
+    fn sync_to_lag(&mut self, turn: (Now, &NodeClock), out: &mut Effects, sets: Vec<ReplicaSet>) {
         // Replicas cap a bound from the future at their own time, and would then reject the transactions in flight.
         let reading = turn.1.read(turn.0).0;
         let is_far_ahead = reading > (turn.0.wall + self.config.max_clock_skew).0;
         let time = if is_far_ahead { turn.0.wall.0 } else { reading };
         let past = time.saturating_sub(self.config.sync_point_lag.0);
-        self.start_sync_points(turn, out, own, Hlc(past));
+        self.start_sync_points(turn, out, sets, Hlc(past));
     }
 
     /// Starts sync points for the shards that overlap `ranges`, without this node.
@@ -146,7 +157,7 @@ impl SyncPoint {
                 Transition::End
             }
             SyncRound::Close => {
-                let settle = Verb::Settle(Settle { ranges: self.set.ranges.clone(), bound: self.bound });
+                let settle = Verb::Settle(Settle::new(self.set.ranges.clone(), self.bound));
                 self.ask(subject, env, SyncRound::Settle(BTreeMap::new()), settle)
             }
             SyncRound::Settle(heard) => self.compare(subject, env, &heard),

@@ -104,7 +104,7 @@ impl Survey {
         let Some(txn_id) = self.config.new_id((without_wall(now), &self.clock), shape) else { return };
         for peer in peers.keys().copied().filter(|peer| *peer != self.config.node) {
             let close = Verb::Close(Close { ranges: Vec::new(), bound: END });
-            let settle = Verb::Settle(Settle { ranges: self.ranges_of(peer).collect(), bound: END });
+            let settle = Verb::Settle(Settle::new(self.ranges_of(peer).collect(), END));
             for verb in [close, settle] {
                 let message = Message::Request(Request { txn_id, scope: Scope::nowhere(), verb });
                 out.push(Effect::Send { to: [peer].into_iter().collect(), message });

@@ -149,6 +149,7 @@ fn recovering_node_retains_the_outcome() {
         wait: Deps::NONE,
         no_wait: Vec::new(),
         coordinator_rejects: Deps::NONE,
+        parts: None,
         outcome: None,
     };
     stage.reply(1, ReplyVerb::RecoverOk(invalidated.clone()));

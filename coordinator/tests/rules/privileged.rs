@@ -122,6 +122,7 @@ fn promised(holds_vote: bool) -> RecoverOk {
         wait: Deps::NONE,
         no_wait: Vec::new(),
         coordinator_rejects: Deps::NONE,
+        parts: None,
         outcome: None,
     }
 }

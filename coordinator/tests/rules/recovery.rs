@@ -30,6 +30,7 @@ fn ok(status: Status, accepted: Ballot, execute_at: Timestamp, latest: LatestAt)
         wait: Deps::NONE,
         no_wait: Vec::new(),
         coordinator_rejects: Deps::NONE,
+        parts: None,
         outcome: None,
     }
 }

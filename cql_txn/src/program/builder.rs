@@ -247,12 +247,13 @@ impl Builder {
 
     /// The next task, if one is due. No task may be in flight.
     ///
-    /// `is_enforced` tells whether enough replicas of a replication group have reported what is awaited.
+    /// `is_enforced` tells whether enough replicas of a replication group have reported what is awaited, for
+    /// the keys of some tables. If it is given none, it answers for all.
     pub fn poll(
         &mut self,
         now: Micros,
         schema: &Schema,
-        is_enforced: &dyn Fn(u8, Awaited) -> bool,
+        is_enforced: &dyn Fn(u8, &[TableId], Awaited) -> bool,
     ) -> Option<BuildTask> {
         self.list_jobs(now, schema);
         self.polled_at = now;
@@ -271,12 +272,20 @@ impl Builder {
                 Stage::Fencing(Fence::Readers(_)) => Awaited::Drops(job.version),
                 _ => Awaited::Generations(job.version),
             };
+            // The table whose writes must know of the change.
+            let written = match job.stage {
+                Stage::Fencing(Fence::Readers(_)) => None,
+                Stage::Fencing(_) => Some(table.id),
+                _ => table.view().and_then(|view| Some(keyspace.tables.get(view.base)?.id)),
+            };
             let mut change = match job.stage {
                 Stage::Releasing => ViewChange::Release,
                 Stage::Redacting if self.cluster_version < ClusterVersion::V5 => continue,
                 Stage::Redacting => ViewChange::Redact,
                 _ if job.awaits_batches && job.version > self.batches_ended => continue,
-                _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), awaited) => continue,
+                _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), written.as_slice(), awaited) => {
+                    continue;
+                }
                 Stage::Fencing(fence) => ViewChange::Confirm(*id, fence),
                 Stage::Announced => ViewChange::Advance(*id, Build::Copying { through: None, rows: 0 }),
                 Stage::Copying => match job.copy_next(now, schema, keyspace, table, self.cluster_version) {

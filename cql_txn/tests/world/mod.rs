@@ -178,7 +178,7 @@ impl World {
         self.ok(ddl);
         let mut builder = Builder::new(u64::MAX);
         builder.set_cluster_version(self.version);
-        while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _| true) {
+        while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _, _| true) {
             between(self);
             let result = match task {
                 BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.rows.keys(), &list)),

@@ -1,4 +1,6 @@
 //! Password hashes. They are bcrypt, as in Cassandra, so that they can be moved in both directions.
+//!
+//! With only one algorithm, a login with an unknown name takes as long as one with an imported hash.
 
 use bcrypt::{HashParts, Version};
 use std::ops::RangeInclusive;

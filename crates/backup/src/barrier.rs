@@ -27,6 +27,13 @@
 //! that any steady node has counted was committed before the last round. The steady nodes together therefore hold whole
 //! transactions, with all their dependencies.
 //!
+//! # Transactions that cannot finish
+//!
+//! A transaction may also need a keyspace that the backup omits because it is unavailable. The rounds then name it, and
+//! those that wait for it, as *left out*. A node is steady beside them as long as it has no outcome of one. No steady node
+//! has then applied one, or any write that follows one on its keys. An outcome that is no longer on record was stored by a
+//! majority of each shard, and so shows at a steady node. A transaction with an outcome is awaited like any other.
+//!
 //! # Choosing the nodes and the point
 //!
 //! A node that is more than 5 s ahead of a majority is left out. A continuous backup also waits about a second until
@@ -41,7 +48,9 @@
 
 use crate::Coverage;
 use crate::wire::Probe;
-use protocol::{ClusterVersion, Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, invariant, paranoid};
+use protocol::{
+    ClusterVersion, Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, TxnId, UnfinishedIds, invariant, paranoid,
+};
 use std::collections::BTreeMap;
 
 /// How long to wait for all nodes before a majority is enough. Each further node lets the copy survive a failure.
@@ -55,7 +64,7 @@ const LEAD: u64 = 250_000;
 const AHEAD_MAX: u64 = 5_000_000;
 
 /// What a round asks of each node. The answer is a [`Probe`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Round {
     /// Pause.
     Pause,
@@ -63,6 +72,8 @@ pub enum Round {
     Resume(Hlc),
     /// Only report.
     Probe(Option<Hlc>),
+    /// Report without these sorted transactions, and name the unfinished ones.
+    ProbeWithout(Hlc, Vec<TxnId>),
 }
 
 /// What to do after a round. The nodes that it does not name must be released at once, because they may be paused.
@@ -84,13 +95,26 @@ pub struct Barrier {
     point: Option<(Hlc, Micros)>,
     /// The counts of the previous round.
     writes: BTreeMap<NodeId, Vec<u64>>,
+    /// What the nodes have reported, if the backup may leave transactions out.
+    unfinished: Option<UnfinishedIds>,
 }
 
 impl Barrier {
     /// `coverage` must be that of the metadata with this epoch.
     pub fn new(coverage: Coverage, epoch: Epoch, version: ClusterVersion, hooks: &impl Hooks) -> Self {
         let pauses = version >= ClusterVersion::V3 && !hooks.mutant(Mutant::BackupTrustsClocks);
-        Self { coverage, epoch, pauses, point: None, writes: BTreeMap::new() }
+        Self { coverage, epoch, pauses, point: None, writes: BTreeMap::new(), unfinished: None }
+    }
+
+    /// Leaves out the transactions that do not finish in time. It needs cluster version 7.
+    #[must_use]
+    pub fn leaving_out_stuck(self) -> Self {
+        Self { unfinished: Some(UnfinishedIds::default()), ..self }
+    }
+
+    /// After [`BarrierStep::Freeze`], the transactions below the point that the frozen nodes lack.
+    pub fn left_out(&self) -> Vec<TxnId> {
+        self.unfinished.iter().flat_map(|ids| ids.without_outcome.difference(&ids.with_outcome)).copied().collect()
     }
 
     /// The first round, which goes to all nodes that have pinned their files.
@@ -115,9 +139,18 @@ impl Barrier {
         // below the point at the moment between them, which all steady nodes share.
         let is_steady = |(node, probe): &(&NodeId, &Probe)| probe.unfinished == 0 && probe.writes == self.writes[node];
         let steady: NodeSet = probes.iter().filter(is_steady).map(|(node, _)| *node).collect();
-        let is_done =
-            steady.len() == probes.len() || now >= chosen_at + LAGGARD_WAIT && self.coverage.check(&steady).is_ok();
+        let has_waited = now >= chosen_at + LAGGARD_WAIT;
+        let is_done = steady.len() == probes.len() || has_waited && self.coverage.check(&steady).is_ok();
+        if let Some(unfinished) = &mut self.unfinished {
+            unfinished.without_outcome.clear();
+            for (_, probe) in probes.iter_mut().filter(|(node, _)| !is_done || steady.contains(**node)) {
+                unfinished.extend(probe.by_id.take().unwrap_or_default());
+            }
+        }
         self.writes = probes.into_iter().map(|(node, probe)| (node, probe.writes)).collect();
+        if !is_done && has_waited && self.unfinished.is_some() {
+            return Ok(BarrierStep::Ask(Round::ProbeWithout(point, self.left_out()), answered));
+        }
         if !is_done {
             return Ok(BarrierStep::Ask(Round::Probe(Some(point)), answered));
         }
@@ -171,6 +204,7 @@ mod tests {
             highest: Hlc(id.into()),
             unfinished,
             writes: vec![writes],
+            by_id: None,
         };
         (1..=5).filter_map(|id| Some((NodeId(id), probe(id, of(id)?)))).collect()
     }
@@ -222,6 +256,33 @@ mod tests {
     }
 
     #[test]
+    fn a_stuck_transaction_is_left_out_unless_a_node_has_its_outcome() {
+        let id = TxnId::new(Epoch(4), Hlc(1), NodeId(1), protocol::TxnShape::default());
+        for has_outcome in [false, true] {
+            let mut barrier = barrier().leaving_out_stuck();
+            let mut step = barrier.step(Micros(0), round(|_| Some((1, 0))));
+            for _ in 0..5 {
+                let Ok(BarrierStep::Ask(asked, _)) = &step else { break };
+                let mut probes = round(|_| Some((1, 0)));
+                if let Round::ProbeWithout(_, left_out) = asked {
+                    for (node, probe) in &mut probes {
+                        let by_id = probe.by_id.insert(UnfinishedIds::default());
+                        if !has_outcome || node.0 > 2 {
+                            by_id.without_outcome.insert(id);
+                            probe.unfinished = u64::from(left_out.is_empty());
+                        } else {
+                            by_id.with_outcome.extend(left_out);
+                        }
+                    }
+                }
+                step = barrier.step(LAGGARD_WAIT, probes);
+            }
+            assert_eq!(frozen(step).is_some(), !has_outcome);
+            assert_eq!(barrier.left_out(), if has_outcome { vec![] } else { vec![id] });
+        }
+    }
+
+    #[test]
     fn a_lost_majority_or_a_new_epoch_ends_the_attempt() {
         assert!(barrier().step(Micros(0), round(|id| (id < 4).then_some((0, 0)))).is_err());
         let mut probes = round(|_| Some((0, 0)));
@@ -264,7 +325,7 @@ mod tests {
                     let count = |of: fn(&Txn) -> u8| txns.iter().filter(|txn| of(txn) >> id & 1 == 1).count() as u64;
     let unfinished = count(|txn| txn.known & !txn.applied);
     let writes = vec![count(|txn| txn.applied)];
-                    probes.insert(NodeId(id), Probe { epoch: Epoch(4), highest: Hlc(0), unfinished, writes });
+                    probes.insert(NodeId(id), Probe { epoch: Epoch(4), highest: Hlc(0), unfinished, writes, by_id: None });
     for (seen, txn) in counted.iter_mut().zip(txns) {
     seen.applied |= txn.applied & 1 << id;
     }

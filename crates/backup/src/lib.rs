@@ -10,6 +10,13 @@
 //! a keyspace into a cluster that is in use.
 //!
 //! The crate performs no I/O. `backup_commands` puts these rules together.
+//!
+//! A backup stores entries, not CQL. Entries keep write times, expiry times and signatures, and a restore loads them
+//! without consensus.
+//!
+//! A backup is neither a transaction nor a sync point. A sync point needs every replica, and a backup must work while
+//! one is down. Closing only a majority is not enough, because a recovery may still commit a transaction that the other
+//! replicas have voted for.
 #![deny(missing_docs)]
 
 mod barrier;

@@ -4,7 +4,7 @@
 use crate::pieces::Piece;
 use crate::{BackupId, Groups, Round, Stage};
 use protocol::message::{EntriesFetched, FetchEntries, Service};
-use protocol::{Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId, Timestamp};
+use protocol::{Bytes, Entry, Epoch, Hlc, Key, Micros, NodeId, Timestamp, TxnId, UnfinishedIds};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
@@ -103,6 +103,9 @@ pub enum Request {
     /// Like [`Self::Describe`], without the metadata and the schema. Only a node that serves only hardened tables answers
     /// it, and such a node refuses [`Self::Describe`]. No node can therefore make a backup leave out the other tables.
     DescribeHardenedOnly,
+    /// Like [`Self::Probe`], but these sorted transactions do not count as unfinished until they have an outcome. The reply
+    /// has [`Probe::by_id`]. It needs cluster version 7.
+    ProbeWithout(BackupId, Hlc, Vec<TxnId>),
 }
 
 /// The steps that `quorum::backups` explains, in their order.
@@ -128,6 +131,7 @@ impl Request {
     /// The request of one round of a barrier.
     pub fn of_round(id: BackupId, round: Round) -> Self {
         match round {
+            Round::ProbeWithout(point, ids) => Self::ProbeWithout(id, point, ids),
             Round::Pause => Self::Pause(id),
             Round::Resume(point) => Self::Resume(id, point),
             Round::Probe(point) => Self::Probe(id, point),
@@ -248,6 +252,19 @@ pub struct Probe {
     pub unfinished: u64,
     /// For each store, the number of recorded transactions that executed before the given time.
     pub writes: Vec<u64>,
+    /// Only in the reply to [`Request::ProbeWithout`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_id: Option<UnfinishedIds>,
+}
+
+impl Probe {
+    /// Adds what one store has found.
+    pub fn add(&mut self, epoch: Epoch, highest: Hlc, unfinished: u64, writes: u64) {
+        self.epoch = if self.writes.is_empty() || self.epoch == epoch { epoch } else { Epoch(0) };
+        self.highest = self.highest.max(highest);
+        self.unfinished += unfinished;
+        self.writes.push(writes);
+    }
 }
 
 /// The progress of a restore that a node has made durable.

@@ -137,7 +137,11 @@ async fn attempt(
     };
     coverage.check(&nodes.available()).map_err(|why| refusal(nodes, &why))?;
     let version = nodes.version().await?;
-    let barrier = Barrier::new(coverage.clone(), nodes.cluster.epoch(), version, &NoHooks);
+    let mut barrier = Barrier::new(coverage.clone(), nodes.cluster.epoch(), version, &NoHooks);
+    // The changes that continue a backup begin at its point, and would never bring a transaction that it lacks.
+    if !troubled.is_empty() && purpose == Purpose::Single && version >= ClusterVersion::V7 {
+        barrier = barrier.leaving_out_stuck();
+    }
     let pin = if troubled.is_empty() {
         Request::Pin(id)
     } else {
@@ -196,7 +200,8 @@ async fn freeze(
     let mut failures = String::new();
     let (point, counts) = loop {
         let mut probes = BTreeMap::new();
-        for (node, reply) in nodes.try_each(asked.iter().map(|node| (node, Request::of_round(id, round)))).await {
+        for (node, reply) in nodes.try_each(asked.iter().map(|node| (node, Request::of_round(id, round.clone())))).await
+        {
             match reply {
                 Ok(Reply::Probed(probe)) => drop(probes.insert(node, probe)),
                 Ok(_) => failures += &format!("; node {}: its reply is malformed", node.0),
@@ -211,8 +216,8 @@ async fn freeze(
             }
             Ok(BarrierStep::Ask(next, remaining)) => {
                 nodes.release_soon(id, &asked.without(&remaining));
-                if let (Round::Resume(point), Some((version, omitted))) = (round, closing) {
-                    close_below(nodes, point, version, omitted).await?;
+                if let (Round::Resume(point), Some((version, omitted))) = (&round, closing) {
+                    close_below(nodes, *point, version, omitted).await?;
                 }
                 round = next;
                 asked = remaining;
@@ -223,6 +228,13 @@ async fn freeze(
             nodes.env.sleep(PROBE_PAUSE).await;
         }
     };
+    if let [first, others @ ..] = &barrier.left_out()[..] {
+        let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        nodes.env.log(&format!(
+            "warning: the backup lacks transaction {first}{others}, which cannot finish while a keyspace is unavailable; \
+             `accordd status` says what ends that"
+        ));
+    }
     nodes.release_soon(id, &asked.without(&counts.keys().copied().collect()));
     let frozen = nodes.ask_each(counts.into_iter().map(|(node, writes)| (node, Request::Freeze(id, writes)))).await;
     Ok(Ok((point, frozen.into_keys().collect())))

@@ -1,4 +1,7 @@
 //! `accordd backup restore`: chooses a state of a backup, verifies it, and loads it into every replica of a new cluster.
+//!
+//! A restore goes through the running nodes. One command reads the backup, instead of every node. No node can be left
+//! without its rows by mistake.
 
 use crate::batches::Batches;
 use crate::effects::Administrator;

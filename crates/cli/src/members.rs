@@ -2,17 +2,17 @@
 //!
 //! The changes of one command are checked together, confirmed, and then committed in one epoch.
 
+mod abandon;
+mod contacts;
 mod fence;
 
 use super::{OK, say};
-use client::{ConnectOptions, Connection};
-use client_args::{Security, SecurityArgs};
+use client_args::SecurityArgs;
 use cluster::{Change, Listing, Member, NodeRow, Request, State};
+use contacts::Contacts;
 use node::Error;
 use operator::Confirm;
-use operator::with_tls_defaults;
 use protocol::{Bytes, NodeId};
-use serde::de::DeserializeOwned;
 use settings::{Config, Mac};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -21,10 +21,6 @@ use tokio::time::sleep;
 
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-
-/// A node retries a change for 20 s before it answers.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a node answers to a request that it cannot decode. The releases without [`Request::Check`] give only this text.
 const MALFORMED: &str = "the request is malformed";
@@ -94,6 +90,8 @@ pub(crate) enum Action {
     },
     /// Stop waiting for nodes that are down, so that garbage collection resumes. Each compares all its rows on its return.
     Fence(fence::Args),
+    /// Remove nodes that are gone for good, and give up the data that has no majority without them. Says first what is lost.
+    Abandon(fence::Args),
     /// Print the members, their state and their share of the data.
     List {
         /// Print JSON.
@@ -103,12 +101,6 @@ pub(crate) enum Action {
         #[arg(long)]
         wait: bool,
     },
-}
-
-/// The members that can be asked. The last one that answered comes first.
-struct Contacts {
-    targets: Vec<(String, Security)>,
-    connection: Option<Connection>,
 }
 
 /// Runs a sub-command.
@@ -143,6 +135,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         }
         Action::Cancel { wait, .. } => (Vec::new(), Vec::new(), !wait.no_wait),
         Action::Fence(_) => (Vec::new(), Vec::new(), false),
+        Action::Abandon(args) => (Vec::new(), Vec::new(), !args.wait.no_wait),
         Action::List { wait, .. } => (Vec::new(), Vec::new(), *wait),
     };
     let mut changes = changes.into_iter().collect::<Result<Vec<Change>, Error>>()?;
@@ -158,6 +151,11 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         }
         if let Action::Fence(fence) = &args.action {
             listing = fence::run(fence, &mut contacts, &listing).await?;
+        }
+        if let Action::Abandon(abandoned) = &args.action {
+            let nodes;
+            (nodes, listing) = abandon::run(abandoned, &mut contacts, &listing, args.confirm).await?;
+            goals.extend(nodes.iter().map(|node| (node.0, "left")));
         }
         // This is no error, so that a script can repeat a removal whose end it has missed.
         for node in listing.nodes.iter().filter(|node| node.state == "left") {
@@ -289,28 +287,6 @@ fn refusal(why: &str) -> Error {
 }
 
 impl Contacts {
-    fn of(args: &Args, config: Option<&Config>) -> Result<Self, Error> {
-        let listed = config.iter().flat_map(|config| &config.cluster.nodes);
-        let mut addresses = args.contacts.clone();
-        if addresses.is_empty() {
-            addresses.extend(listed.clone().map(|entry| entry.client_address().to_string()));
-        }
-        if addresses.is_empty() {
-            return Err(Error::Config("node needs --config FILE or --contact HOST:PORT".to_owned()));
-        }
-        let mut targets = Vec::new();
-        for address in addresses {
-            let entry =
-                listed.clone().find(|entry| entry.client_address().to_string() == address).or(listed.clone().next());
-            let security = match config.zip(entry) {
-                Some((config, entry)) => with_tls_defaults(args.security.clone(), config, NodeId(entry.id)),
-                None => args.security.clone(),
-            };
-            targets.push((address, security.resolve().map_err(|error| Error::Config(format!("node: {error}")))?));
-        }
-        Ok(Self { targets, connection: None })
-    }
-
     /// Checks all `changes`, has them confirmed, and commits them.
     async fn commit(&mut self, listing: &Listing, changes: Vec<Change>, confirm: Confirm) -> Result<Listing, Error> {
         check_listed(listing, &changes).map_err(|why| refusal(&why))?;
@@ -339,59 +315,6 @@ impl Contacts {
             })?;
         }
         Ok(listing)
-    }
-
-    /// Fails if the cluster would refuse `change`. Returns false if every node that answers runs a release that can
-    /// neither tell that nor commit several changes at once.
-    async fn check(&mut self, change: &Change) -> Result<bool, Error> {
-        let mut is_released = false;
-        for _ in 0..self.targets.len() {
-            match self.ask_first::<Listing>(&Request::Check(change.clone())).await {
-                Ok(Ok(_)) => return Ok(true),
-                Ok(Err(why)) if why == MALFORMED => is_released = true,
-                Ok(Err(why)) => return Err(refusal(&why)),
-                Err(_) => {}
-            }
-            self.connection = None;
-            self.targets.rotate_left(1);
-        }
-        if is_released { Ok(false) } else { Err(refusal("no member has answered")) }
-    }
-
-    /// Sends `request` to the first node that answers. A change is safe to repeat.
-    async fn ask(&mut self, request: &Request) -> Result<Listing, Error> {
-        let mut failures = Vec::new();
-        for _ in 0..self.targets.len() {
-            match self.ask_first::<Listing>(request).await {
-                Ok(answer) => return answer.map_err(|why| Error::Failed(why.replace(char::is_control, " "))),
-                Err(why) => failures.push(why.replace(char::is_control, " ")),
-            }
-            self.connection = None;
-            self.targets.rotate_left(1);
-        }
-        Err(Error::Failed(format!("no member has answered; name one with --contact\n  {}", failures.join("\n  "))))
-    }
-
-    async fn ask_first<T: DeserializeOwned>(&mut self, request: &Request) -> Result<Result<T, String>, String> {
-        let (address, Security { credentials, tls }) = &self.targets[0];
-        let options = ConnectOptions { credentials: credentials.clone(), ..ConnectOptions::default() };
-        let connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => Connection::connect_with_tls(address, &options, tls.as_ref())
-                .await
-                .map_err(|error| error.to_string())?,
-        };
-        let limit = if matches!(request, Request::Change(_)) { CHANGE_TIMEOUT } else { LIST_TIMEOUT };
-        let reply =
-            self.connection.insert(connection).relay(&cluster::encode(&cluster::PREFIX, request), Some(limit)).await;
-        let reply = reply.map_err(|error| format!("{address}: {error}"))?;
-        cluster::decode(&reply).ok_or_else(|| format!("{address}: the node cannot list the members"))
-    }
-
-    /// What a move waits for, as the end of a line. A released node does not tell.
-    async fn explanation(&mut self) -> Option<String> {
-        let awaited = self.ask_first::<Option<String>>(&Request::Explain).await.ok()?.ok()??;
-        Some(format!("; it waits for {}", awaited.replace(char::is_control, " ")))
     }
 
     /// Reports progress until each node of `goals` has its state and no data moves. It outlasts restarts of the nodes.

@@ -3,7 +3,7 @@
 use crate::strategy::Strategy;
 use crate::{MEMBERS_MAX, Member, Metadata, State, Status, TOKENS_MAX, steps};
 use cql_txn::Schema;
-use protocol::{NodeId, NodeSet};
+use protocol::{NodeId, NodeSet, Range};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of a member's addresses, site and identity together.
@@ -30,6 +30,9 @@ pub enum Change {
     Judge(Box<protocol::Judgement>),
     /// Begins to fence nodes that are down. Released nodes cannot decode it.
     Fence(NodeSet),
+    /// Removes nodes that are gone for good, and gives up the shards that have no majority without them. The operator has
+    /// confirmed the loss of these ranges. It needs cluster version 7.
+    Abandon(NodeSet, Vec<Range>),
 }
 
 /// Why a change is unsafe.
@@ -75,6 +78,7 @@ impl Change {
             Self::Identify(now) => next.identify(*now, schema),
             Self::Judge(judgement) => next.judge(judgement),
             Self::Fence(nodes) => fence(&mut next, nodes, is_up)?,
+            Self::Abandon(..) => return Err("nodes are abandoned only in a request of its own".to_owned().into()),
             Self::TrimFeed(floor) => return Ok(Metadata { feed_floor: next.feed_floor.max(Some(*floor)), ..next }),
             Self::All(changes) if changes.len() > MEMBERS_MAX => {
                 return Err(format!("a request changes at most {MEMBERS_MAX} nodes").into());
@@ -96,11 +100,11 @@ impl Change {
     }
 }
 
-fn state_of(metadata: &Metadata, node: NodeId) -> Result<State, String> {
+pub(crate) fn state_of(metadata: &Metadata, node: NodeId) -> Result<State, String> {
     metadata.members.get(&node).map(|member| member.state).ok_or_else(|| format!("node {} is not a member", node.0))
 }
 
-fn successor(metadata: &Metadata, node: NodeId) -> Option<NodeId> {
+pub(crate) fn successor(metadata: &Metadata, node: NodeId) -> Option<NodeId> {
     metadata.nodes().find(|(_, member)| member.state == State::Replacing(node)).map(|(node, _)| node)
 }
 
@@ -279,7 +283,7 @@ fn check_quorums(
             return Err(format!(
                 "node {0} is down, and part of keyspace {1} has {up} of {2} replicas up without it; start the nodes that \
                  are down, or drop the keyspace; if the disk of node {0} is lost, run `accordd rebuild --node {0}` for it, \
-                 start it, and try again; if a majority is lost for good, see `accordd backup salvage --help`",
+                 start it, and try again; if a majority is lost for good, see `accordd node abandon --help`",
                 gone.0,
                 keyspace.name,
                 set.nodes.len()

@@ -46,6 +46,16 @@ impl Metadata {
             shard.is_stalled = false;
         }
         plain.map.losses.clear();
+        if supported < ClusterVersion::V7 {
+            for placement in plain.map.shards.iter_mut().flat_map(|shard| &mut shard.placements) {
+                if !std::mem::take(&mut placement.stuck).is_empty() {
+                    placement.sealing = Sealing::Open;
+                }
+                for set in std::iter::once(&mut placement.current).chain(&mut placement.pending) {
+                    set.is_slow = false;
+                }
+            }
+        }
         if supported < ClusterVersion::V6 {
             plain.map.trust = Trust::default();
             plain.map.fast_floor = FastFloor::default();

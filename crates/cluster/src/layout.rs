@@ -66,7 +66,7 @@ fn replicas(metadata: &Metadata, nodes: NodeSet, wish: &Electorate) -> Replicas 
         size => size.into(),
     };
     voters.truncate(size.max(quorum::slow_quorum(nodes.len())));
-    Replicas { nodes, electorate: voters.into_iter().collect(), fenced, absent: NodeSet::new() }
+    Replicas { electorate: voters.into_iter().collect(), fenced, ..Replicas::of(nodes) }
 }
 
 /// `set` with the electorate in the [core](Metadata::core), if that has enough of its voters.

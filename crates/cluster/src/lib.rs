@@ -5,6 +5,7 @@
 
 #![deny(missing_docs)]
 
+mod abandon;
 pub mod admission;
 mod agent;
 mod change;
@@ -27,14 +28,16 @@ pub mod time;
 mod tokens;
 mod trust;
 
+pub use abandon::Abandonment;
 pub use agent::{
-    Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, PendingDrops, Progress, SchemaTrust, Stored,
+    Agent, AwaitedDrops, Config, Effect, Input, Job, Local, Outage, Outdated, PendingDrops, Progress, SchemaTrust,
+    Stored,
 };
 pub use change::Change;
 pub use copysets::Copysets;
 pub use gate::Gate;
 pub use listing::{Listing, NodeRow, Request};
-pub use message::{Lease, Message, PREFIX, Pressure, Rejoin, Status};
+pub use message::{Lease, Links, Message, PREFIX, Pressure, Rejoin, Status};
 pub use metadata::{Cluster, MEMBERS_MAX, Member, Metadata, Move, Site, State, TOKENS_DEFAULT, TOKENS_MAX};
 pub use neighbours::non_neighbours;
 pub use pressure::{JournalSpace, JournalUsage};

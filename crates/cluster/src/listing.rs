@@ -1,7 +1,7 @@
 //! An operator's requests on the client port, and the state of the cluster that answers them.
 
 use crate::{Agent, Change, MovePhase, State};
-use protocol::{Hooks, NodeId, Now};
+use protocol::{Hooks, NodeId, NodeSet, Now};
 use serde::{Deserialize, Serialize};
 
 /// A request of `accordd node`. It follows [`crate::PREFIX`], and the reply is a `Result<Listing, String>`.
@@ -15,6 +15,10 @@ pub enum Request {
     Check(Change),
     /// Asks what a move waits for. The reply is a `Result<Option<String>, String>`. Released nodes cannot decode it.
     Explain,
+    /// Asks what [`Change::Abandon`] would lose. The reply is a `Result<Abandonment, String>`. It needs a node of 0.7.0.
+    Preview(NodeSet),
+    /// Asks for a transaction that cannot finish. The reply is that of `Explain`. It needs a node of 0.7.0.
+    Stuck,
 }
 
 /// The cluster as one node sees it. The field names are those of `accordd node list --json`.
@@ -37,7 +41,7 @@ pub struct NodeRow {
     pub client_addr: String,
     pub data_centre: String,
     pub rack: String,
-    /// `normal`, `joining`, `replacing`, `leaving`, `left`, `fenced` or `rejoining`.
+    /// `normal`, `joining`, `replacing`, `leaving`, `left`, `fencing`, `fenced` or `rejoining`.
     pub state: String,
     /// The verdict of the failure detector.
     pub up: bool,
@@ -62,6 +66,7 @@ impl crate::Cluster {
             State::Joining(_) => "joining",
             State::Replacing(_) => "replacing",
             State::Normal if self.metadata.map.fenced.contains(node) => "fenced",
+            State::Normal if is_fenced_in_a_shard() && self.bypassed().contains(node) => "fencing",
             State::Normal if is_fenced_in_a_shard() => "rejoining",
             State::Normal => "normal",
         }

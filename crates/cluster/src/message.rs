@@ -3,7 +3,7 @@
 use crate::Register;
 use cql_txn::program::Awaited;
 use protocol::message::Service;
-use protocol::{Bytes, Distances, Epoch, Micros, StoreReport};
+use protocol::{Bytes, Distances, Epoch, Micros, NodeSet, StoreReport};
 use serde::{Deserialize, Serialize};
 
 /// The kind and version bytes that start a [`Message`] on a peer link.
@@ -125,6 +125,15 @@ pub struct Lease {
     pub has_former_holder: bool,
 }
 
+/// The members with which a node has no working link. `agent/reach.rs` has the rules.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Links {
+    /// The members from which the node gets no status.
+    pub silent: NodeSet,
+    /// Those, and the members that get no status from the node.
+    pub unreached: NodeSet,
+}
+
 /// A message between agents. It is handled whatever the sender's epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Message {
@@ -138,6 +147,8 @@ pub enum Message {
     Heartbeat(Status, Lease),
     /// What the sender has measured. It needs cluster version 6, and is sent only if there are several data centres.
     Distances(Distances),
+    /// It needs cluster version 7, and is sent only while a link is down, and once afterwards.
+    Links(Links),
 }
 
 impl Message {
@@ -174,6 +185,13 @@ mod tests {
     fn the_distances_are_pinned() {
         let message = Message::Distances(Distances::new([(protocol::NodeId(2), Micros(0x1234_5678))]));
         assert_eq!(message.encode(), b"\xd1\x01\x81\xa9Distances\x91\x92\x02\xce\x12\x34\x56\x78");
+    }
+
+    #[test]
+    fn the_links_are_pinned() {
+        let nodes = |ids: &[u32]| ids.iter().copied().map(protocol::NodeId).collect();
+        let message = Message::Links(Links { silent: nodes(&[2]), unreached: nodes(&[2, 3]) });
+        assert_eq!(message.encode(), b"\xd1\x01\x81\xa5Links\x92\x91\x02\x92\x02\x03");
     }
 
     #[test]

@@ -227,12 +227,41 @@ mod tests {
         assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
         assert_eq!(metadata.encode_without_identity(), bytes);
 
-        metadata.map.losses.push((protocol::Range::whole(1), Hlc(7)));
+        metadata.map.losses.push(protocol::Loss::rebuilt(protocol::Range::whole(1), Hlc(7)));
         let loss = r"\xc3\x91\x92\x93\x01\xc0\xcf\x7f\xff\xff\xff\xff\xff\xff\xff\x07";
         let with_loss = stalled.replace(r"\x94\x95\x01", r"\x94\x96\x01").replace(r"\xc3", loss);
         assert_eq!(metadata.encode().escape_ascii().to_string(), with_loss);
         assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
         assert_eq!(metadata.encode_without_identity(), bytes);
+
+        metadata.map.losses[0].abandoned_in = Epoch(8);
+        let abandoned =
+            with_loss.replace(r"\x91\x92\x93\x01\xc0", r"\x91\x93\x93\x01\xc0").replace(r"\xff\x07", r"\xff\x07\x08");
+        assert_eq!(metadata.encode().escape_ascii().to_string(), abandoned);
+        assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
+    }
+
+    #[test]
+    fn slow_replicas_and_stuck_keys_are_pinned_and_hidden_from_older_commands() {
+        let ring = [(NodeId(1), Token(0))];
+        let mut metadata = Metadata::first([(NodeId(1), Member::default())].into(), &ring).unwrap();
+        let one = Replicas::of([NodeId(1)].into_iter().collect());
+        metadata.map.shards = vec![Shard::new(protocol::Range::whole(1), one.clone())];
+        metadata.map.shards[0].placements.push(protocol::Placement::new(Epoch(5), one));
+        let plain = metadata.encode();
+
+        let placements = &mut metadata.map.shards[0].placements;
+        let (table, token) = (protocol::TableId(64), Token(9));
+        placements[0].sealing = protocol::Sealing::Sealed;
+        placements[0].stuck.push(protocol::StuckKey { table, token, sealing: protocol::Sealing::Open });
+        placements[1].current.is_slow = true;
+        let pinned = concat!(
+            r"\x92\x96\x00\x93\x91\x01\x91\x01\x90\xc0\xc2\xa6Sealed\x91\x93@\t\xa4Open",
+            r"\x93\x05\x95\x91\x01\x91\x01\x90\x90\xc3\xc0"
+        );
+        assert_eq!(crate::encode(&[], placements).escape_ascii().to_string(), pinned);
+        assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
+        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::V6), plain);
     }
 
     #[test]

@@ -5,6 +5,9 @@
 //! body     schema version u64 | value                           kind 16, version 1
 //! result   0 if the value was stored; otherwise 1 | the stored value
 //! ```
+//!
+//! The cluster's metadata is one value, which a transaction replaces. Accord already provides the consensus, and nodes
+//! need only the newest epoch.
 
 use crate::{Metadata, install};
 use protocol::bundle::Bundling;

@@ -26,7 +26,9 @@ use crate::trust::drops_last_unblamed;
 use crate::{Cluster, Copysets, Metadata, Move, State, Status, TOKENS_DEFAULT, copysets, identity};
 use cql_txn::Schema;
 use protocol::{Distances, invariant, paranoid};
-use protocol::{Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Shard, Token, quorum};
+use protocol::{
+    Epoch, Hlc, Hooks, Loss, Micros, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Shard, Token, quorum,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the cluster is doing.
@@ -130,15 +132,18 @@ impl Cluster {
 
 /// What one node knows when it decides.
 pub(crate) struct Planner<'a, H> {
+    pub(crate) node: NodeId,
     pub(crate) cluster: &'a Cluster,
     pub(crate) schema: &'a Schema,
-    /// The nodes that were heard from recently.
+    /// The nodes that this one reaches.
     pub(crate) statuses: &'a BTreeMap<NodeId, Status>,
     /// What each node has last reported, in a cluster with several data centres.
     pub(crate) distances: &'a BTreeMap<NodeId, Distances>,
     /// The nodes that would hold garbage collection back, and for how long each has been like that.
     pub(crate) obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
     pub(crate) urgency: Urgency,
+    /// `None` before cluster version 7.
+    pub(crate) dispute: Option<fencing::Dispute>,
     /// The shards in which the replicas that are not bypassed have applied all transactions of earlier placements.
     pub(crate) matching: Option<&'a BTreeSet<Range>>,
     /// How often those replicas have been asked. `None` before cluster version 5, when a bypass waits without a limit.
@@ -171,7 +176,7 @@ fn owners(ring: &[(NodeId, Token)]) -> NodeSet {
 }
 
 /// The epoch that follows `metadata`.
-fn following(metadata: &Metadata) -> Epoch {
+pub(crate) fn following(metadata: &Metadata) -> Epoch {
     Epoch(metadata.epoch().0 + 1)
 }
 
@@ -191,13 +196,14 @@ impl<H: Hooks> Planner<'_, H> {
     /// The metadata after the next step, still with the current epoch. Unless `may_begin`, no move is considered.
     pub(crate) fn next(&self, may_begin: bool) -> Option<Metadata> {
         // Fencing comes before the steps of a move, because those wait for every participant.
-        let fencing = || self.fence().or_else(|| self.bypass()).or_else(|| self.abandon()).or_else(|| self.unfence());
+        let fencing =
+            || self.fence().or_else(|| self.bypass()).or_else(|| self.cancel_held_up()).or_else(|| self.unfence());
         if let Some(next) =
             self.found_with_copysets().or_else(|| self.place()).or_else(fencing).or_else(|| self.revert())
         {
             return Some(next);
         }
-        if let Some(next) = self.lift_stalled().or_else(|| self.shrink()).or_else(|| self.choose_core()) {
+        if let Some(next) = self.lift_stalled().or_else(|| self.adapt()).or_else(|| self.choose_core()) {
             return Some(next);
         }
         let next = match self.cluster.phase() {
@@ -302,7 +308,10 @@ impl<H: Hooks> Planner<'_, H> {
         }
         if self.cluster.topology.blocked_groups().is_empty() {
             // Every transaction below the watermark has finished in all its shards.
-            next.map.losses.retain(|(_, bound)| Some(*bound) > all.gc_before);
+            // The feed learns of the gap in an abandoned shard only from its mark.
+            let has_feed = self.schema.feed.changed_at > Hlc(0);
+            let is_in_feed = |loss: &Loss| loss.is_abandoned() && has_feed && next.feed_floor < Some(loss.before);
+            next.map.losses.retain(|loss| Some(loss.before) > all.gc_before || is_in_feed(loss));
         }
         merge(
             &mut next.map.shards,
@@ -539,7 +548,7 @@ impl<H: Hooks> Planner<'_, H> {
             let keeps_rows = |new: &Replicas| (&new.nodes, &new.fenced) == (&old.nodes, &old.fenced);
             match wanted.filter(|new| **new != old) {
                 // A region that comes and goes stays out of the electorate.
-                Some(new) if keeps_rows(new) && !old.absent.is_empty() && !self.is_steady => {}
+                Some(new) if keeps_rows(new) && old.is_adapted() && !self.is_steady => {}
                 Some(new) if is_possible(new) && keeps_rows(new) => {
                     shard.placements.push(Placement::new(since, new.clone()));
                 }

@@ -1,5 +1,7 @@
 //! Turns the outcome of a transaction into the response to its client.
 
+mod agreement;
+
 use crate::backend::{Answer, NewTxn, QuorumOptions, Reason};
 use crate::envelope::{Prefix, opcode};
 use crate::error::{CONSISTENCY_SERIAL, Error, WriteType};
@@ -9,7 +11,7 @@ use crate::limits::holding::Holding;
 use crate::limits::reservation::Origin;
 use crate::payload::{RequestOptions, Trace};
 use crate::requests::Running;
-use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_schema_change, put_void};
+use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_void};
 use crate::security::Concealment;
 use crate::server::Server;
 use crate::session::LOST_STATE;
@@ -17,7 +19,8 @@ use crate::snapshots::SnapshotUse;
 use crate::statement::{Plan, Statement};
 use crate::statistics::Meter;
 use crate::traces::{TraceDetails, Traced};
-use cql_txn::{Bound, CELL_BYTES, Ddl, Outcome, Projection, Scanned, Storage, TableChange, TxnResult, decode_result};
+use agreement::PendingAgreement;
+use cql_txn::{Bound, CELL_BYTES, Outcome, Projection, Scanned, TxnResult, decode_result};
 use protocol::stamp::{Objection, Stamp};
 use protocol::{Blob, TxnId, TxnKind, TxnTrace};
 use std::cell::RefCell;
@@ -25,13 +28,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{AbortHandle, spawn_local};
+use tokio::task::spawn_local;
 
 /// How long rows are still computed for a client that has closed its side of the connection.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(2);
-
-const BYPASSED: &str = "the change is committed, but a quorum of the table's replicas cannot be reached, and may go on \
-                        writing with the old options or constraints; repeat the statement once they are back";
 
 /// The pending response to a request. If dropped unanswered, it tells the client that the outcome is unknown.
 pub(crate) struct Reply {
@@ -477,64 +477,6 @@ impl Drop for Reply {
         if !self.is_answered {
             self.fail(&dropped(self.kind));
         }
-    }
-}
-
-/// A committed DDL statement that is waiting for schema agreement.
-struct PendingAgreement {
-    reply: Reply,
-    /// `None` if the statement has changed nothing.
-    change: Option<SchemaChange>,
-    timer: Option<AbortHandle>,
-}
-
-impl PendingAgreement {
-    fn agreed(mut self, version: u64) {
-        if let Some(timer) = self.timer.take() {
-            timer.abort();
-        }
-        self.reply.server.announce_schema();
-        let Some(group) = self.group_with_new_settings() else { return self.succeed() };
-        // Nodes that are cut off serve without a lease, so that a region keeps its own keyspaces. A quorum of them
-        // could commit writes that ignore the new settings.
-        let server = Rc::clone(&self.reply.server);
-        let answer = move |is_bypassed: bool| match is_bypassed {
-            true => self.reply.deliver_error(&Error::WriteTimeout(BYPASSED.to_owned())),
-            false => self.succeed(),
-        };
-        server.backend().may_quorum_lack_schema(group, version, Box::new(answer));
-    }
-
-    fn succeed(mut self) {
-        let Some(change) = self.change else { return self.reply.send(put_void) };
-        // TRUNCATE runs as DDL, but clients expect a Void result.
-        if matches!(self.reply.statement.ddl(), Some(Ddl::Truncate { .. })) {
-            return self.reply.send(put_void);
-        }
-        self.reply.send(|body| put_schema_change(body, &change));
-    }
-
-    /// The replication group of the transactional table whose options or constraint the statement has changed.
-    fn group_with_new_settings(&self) -> Option<u8> {
-        let Some(Ddl::AlterTable {
-            keyspace, name, change: TableChange::With { .. } | TableChange::Check { .. }, ..
-        }) = self.reply.statement.ddl()
-        else {
-            return None;
-        };
-        let schema = self.reply.server.backend().ordinary_schema();
-        let table = schema.table(keyspace, name)?;
-        (table.storage() == Storage::Accord).then(|| schema.keyspaces[keyspace].group_of(table))
-    }
-
-    /// A success would be wrong: replicas that are cut off may still serve the rows of a truncated table.
-    fn time_out(self, version: u64, timeout: Duration) {
-        self.reply.server.announce_schema();
-        self.reply.deliver_error(&Error::WriteTimeout(format!(
-            "schema version {version} is committed, but after {timeout:?} some nodes may still use an older one, or \
-             serve a dropped or truncated table; see `accordd status`. To wait again, repeat the statement, with \
-             IF EXISTS or IF NOT EXISTS where it takes one"
-        )));
     }
 }
 

@@ -41,7 +41,7 @@ impl From<snapshot::Error> for Error {
                 Self::Invalid(message)
             }
             snapshot::Error::Full => Self::Overloaded(message),
-            snapshot::Error::Unavailable | snapshot::Error::TimedOut => {
+            snapshot::Error::Unavailable | snapshot::Error::Stuck | snapshot::Error::TimedOut => {
                 Self::Unavailable { message, required: 1, alive: 0 }
             }
         }

@@ -21,21 +21,58 @@
 //! decides only after the GC watermark has passed the floors, and has streamed the changes with the rows by then.
 //!
 //! Any majority covers a [drained](Sealing::Drained) placement, because it has a replica that has applied all its
-//! transactions.
+//! transactions. That does not hold at its stuck keys, so a reader names its [`Keys`]. Any majority also covers
+//! [slow](Replicas::is_slow) replicas, because every recovery finds only votes against the fast path.
 
-use protocol::{Hooks, Mutant, NodeId, NodeSet, Placement, Replicas, Sealing, Shard, Topology, quorum};
+use protocol::{Hooks, Key, Mutant, NodeId, NodeSet, Placement, Replicas, Sealing, Shard, TableId, Topology, quorum};
+
+/// The keys of a shard that a reader depends on.
+#[derive(Clone, Copy, Debug)]
+pub enum Keys<'a> {
+    /// Every key.
+    All,
+    /// Those of these tables, or every key if there are none.
+    Of(&'a [TableId]),
+    /// Only these.
+    Listed(&'a [Key]),
+}
+
+impl Keys<'_> {
+    /// For a step whose result holds at no key until a further step has covered that.
+    pub const NONE: Self = Self::Listed(&[]);
+
+    /// Whether one of them is stuck in `placement`.
+    fn are_stuck_in(self, placement: &Placement) -> bool {
+        match self {
+            Self::All | Self::Of([]) => !placement.stuck.is_empty(),
+            Self::Of(tables) => placement.stuck.iter().any(|key| tables.contains(&key.table)),
+            Self::Listed(keys) => keys.iter().any(|key| placement.stuck_at(key).is_some()),
+        }
+    }
+}
+
+/// Why `nodes` do not suffice, if they would but for an unfinished transaction on `keys`.
+pub fn why_stuck(shard: &Shard, keys: Keys<'_>, nodes: &NodeSet, hooks: &impl Hooks) -> Option<&'static str> {
+    let is_stuck = !suffices(shard, keys, nodes, hooks) && suffices(shard, Keys::NONE, nodes, hooks);
+    is_stuck.then_some(STUCK)
+}
+
+/// The message for a reader whose keys are stuck.
+pub const STUCK: &str = "a transaction on this data cannot finish, because it also needs replicas that are down; \
+                         `accordd status` names it, and says what ends it";
 
 /// The nodes that may be asked about `shard`.
 pub fn deciders(shard: &Shard) -> NodeSet {
     shard.latest().deciding_sets().fold(NodeSet::new(), |all, set| all.union(&set.voters()))
 }
 
-/// Whether `nodes` resolve a time in `shard`.
-pub fn suffices(shard: &Shard, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
+/// Whether `nodes` resolve a time at the `keys` of `shard`.
+pub fn suffices(shard: &Shard, keys: Keys<'_>, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
     let deciders = deciders(shard);
     let nodes: NodeSet = nodes.iter().filter(|node| deciders.contains(*node)).collect();
     let is_enough = |placement: &Placement, set: &Replicas| {
-        if placement.sealing == Sealing::Drained || hooks.mutant(Mutant::FeedTrustsMajority) {
+        let is_drained = placement.sealing == Sealing::Drained && !keys.are_stuck_in(placement);
+        if is_drained || hooks.mutant(Mutant::FeedTrustsMajority) {
             return set.nodes.count_in(&nodes) >= quorum::slow_quorum(set.nodes.len());
         }
         is_sufficient(set, &nodes)
@@ -46,9 +83,9 @@ pub fn suffices(shard: &Shard, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
 }
 
 /// Whether `nodes` suffice in every shard of a replication group. If they refuse some writes, no further one can commit.
-pub fn suffices_in(topology: &Topology, group: u8, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
+pub fn suffices_in(topology: &Topology, group: u8, keys: Keys<'_>, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
     let mut shards = topology.shards().iter().filter(|shard| shard.range.group == group).peekable();
-    shards.peek().is_some() && shards.all(|shard| suffices(shard, nodes, hooks))
+    shards.peek().is_some() && shards.all(|shard| suffices(shard, keys, nodes, hooks))
 }
 
 fn is_sufficient(set: &Replicas, nodes: &NodeSet) -> bool {

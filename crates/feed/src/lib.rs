@@ -18,6 +18,9 @@
 //!
 //! A shard that has lost its only replica records the gap among its own changes. The gap then moves with the shard, and
 //! the feeds of other keyspaces go on.
+//!
+//! Changes are keys of the row store, in time order. Checkpoints, moves and rebuilds then carry them like rows. The
+//! journal is compacted too soon to retain them.
 #![deny(missing_docs)]
 
 mod capture;

@@ -235,9 +235,11 @@ impl Read {
             }
             _ => {}
         }
-        let mut ranges = shards::current(selection, context.schema);
-        ranges.push(context.schema_range());
-        self.waiting = Waiting::Point(probe(ranges, self.chosen_point().unwrap_or_default(), env)?);
+        let (mut ranges, mut tables) = context.schema_scope();
+        ranges.extend(shards::current(selection, context.schema));
+        tables.extend(selection.tables(context.schema).iter().map(|(_, table)| table.id));
+        tables.sort_unstable();
+        self.waiting = Waiting::Point(probe((ranges, tables), self.chosen_point().unwrap_or_default(), env)?);
         Ok(None)
     }
 
@@ -370,7 +372,7 @@ impl Read {
         let fetch =
             FetchEntries { ranges: vec![Range::whole(*group)], from: Some(EntryPosition { offset: 0, ..from }) };
         let until = start_of(TableId(table.0 + 1));
-        let read = ReadResolved { fetch, until, tables: Vec::new(), bytes: 0, close: began.at.hlc() };
+        let read = ReadResolved { fetch, until, tables: vec![*table], bytes: 0, close: began.at.hlc() };
         self.waiting = Waiting::Entries(Round::start(read, env)?);
         Ok(None)
     }

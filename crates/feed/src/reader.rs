@@ -1,9 +1,10 @@
 //! What the requests of consumers and of continuous backups have in common.
 
 use crate::{Env, Error, History, Round, Tail};
-use cql_txn::{Schema, schema_key};
+use cql_txn::roles::ROLES_TABLE;
+use cql_txn::{SCHEMA_TABLE, Schema, schema_key};
 use protocol::message::{FetchEntries, PERIOD, ReadResolved, Reply};
-use protocol::{ChangeLog, Hlc, Hooks, Micros, NodeId, Range, Size, Token, first_time_at};
+use protocol::{ChangeLog, Hlc, Hooks, Micros, NodeId, Range, Size, TableId, Token, first_time_at};
 
 /// How long a request waits for something new. It is below the 2 s after which the Java driver gives a request up.
 pub(crate) const WAIT_MAX: Micros = Micros::from_millis(1500);
@@ -58,16 +59,25 @@ impl Context<'_> {
         Range { group: routing.group, start: Some(Token(routing.token.0 - 1)), end: routing.token }
     }
 
+    /// The range and the table of the schema.
+    pub(crate) fn schema_scope(&self) -> (Vec<Range>, Vec<TableId>) {
+        (vec![self.schema_range()], vec![SCHEMA_TABLE, ROLES_TABLE])
+    }
+
     /// Starts to read the versions of the schema that the history lacks before `until`.
     pub(crate) fn read_schemas<H: Hooks>(&self, until: Hlc, env: &mut Env<'_, H>) -> Result<Tail, Error> {
-        let scope = (vec![self.schema_range()], Vec::new());
+        let scope = self.schema_scope();
         Tail::start(ChangeLog::Schema, scope, (self.history.through(), until), PAGE_BYTES.get() as u32, env)
     }
 }
 
 /// Asks the replicas of `ranges` for their state without a page, and has them vote above `close`.
-pub(crate) fn probe<H: Hooks>(ranges: Vec<Range>, close: Hlc, env: &mut Env<'_, H>) -> Result<Round, Error> {
+pub(crate) fn probe<H: Hooks>(
+    (ranges, tables): (Vec<Range>, Vec<TableId>),
+    close: Hlc,
+    env: &mut Env<'_, H>,
+) -> Result<Round, Error> {
     let fetch = FetchEntries { ranges, from: None };
     let until = ChangeLog::Rows.position(first_time_at(Hlc(0)));
-    Round::start(ReadResolved { fetch, until, tables: Vec::new(), bytes: 0, close }, env)
+    Round::start(ReadResolved { fetch, until, tables, bytes: 0, close }, env)
 }

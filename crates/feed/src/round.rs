@@ -1,7 +1,8 @@
 //! Asks the replicas of some shards for one page. It starts with as few as suffice, and turns to the others if those
 //! fail, are slow, or have not resolved the wanted time. The rows of a blamed replica count only if the others do not suffice.
 
-use crate::{Error, coverage};
+use crate::Error;
+use crate::coverage::{self, Keys};
 use protocol::message::{EntryPosition, Message, Piece, ReadResolved, Reply, ReplyVerb, Request, ResolvedPage, Verb};
 use protocol::{
     CHANGES_TABLE, Distances, Hlc, Hooks, Micros, NodeClock, NodeId, NodeSet, Now, Participants, Range, Scope, Shard,
@@ -71,6 +72,8 @@ pub struct Round {
     shards: Vec<Shard>,
     /// The nodes that a check has blamed for rows in the shards. It is empty unless the round reads rows.
     blamed: NodeSet,
+    /// The shards lack their changes before this time, because they were abandoned.
+    gap_end: Hlc,
     began: Micros,
     /// [`SLOW`] and the longest round trip.
     slow: Micros,
@@ -98,15 +101,21 @@ impl Round {
         for shard in &shards {
             let deciders = coverage::deciders(shard);
             let mut candidates = nodes.iter().filter(|node| deciders.contains(**node));
-            while !coverage::suffices(shard, &first, env.hooks) {
+            while !coverage::suffices(shard, Keys::Of(&read.tables), &first, env.hooks) {
                 let Some(next) = candidates.next() else {
+                    if let Some(why) = coverage::why_stuck(shard, Keys::Of(&read.tables), &first, env.hooks) {
+                        return Err(Error::Unavailable(why.to_owned()));
+                    }
                     let down = listed("down", &deciders.without(&first));
                     return Err(Error::Unavailable(format!("too few replicas of a shard are up{down}")));
                 };
                 first = first.union(&NodeSet::from_iter([*next]));
             }
         }
+        let abandoned = env.topology.map().losses.iter().filter(|loss| loss.is_abandoned());
+        let gaps = abandoned.filter(|loss| read.fetch.ranges.iter().any(|range| range.meets(&loss.range)));
         let mut round = Self {
+            gap_end: gaps.map(|loss| loss.before).max().unwrap_or_default(),
             id: id.in_epoch(env.topology.epoch()),
             read,
             shards,
@@ -159,7 +168,7 @@ impl Round {
         let suffices = |time: &Hlc| {
             let pages = self.pages.iter().filter(|(node, page)| page.resolved >= *time && !ignored.contains(**node));
             let nodes = pages.map(|(node, _)| *node).collect();
-            self.shards.iter().all(|shard| coverage::suffices(shard, &nodes, hooks))
+            self.shards.iter().all(|shard| coverage::suffices(shard, Keys::Of(&self.read.tables), &nodes, hooks))
         };
         self.pages.values().map(|page| page.resolved.min(self.read.close)).filter(suffices).max()
     }
@@ -201,7 +210,7 @@ impl Round {
     }
 
     fn merge(&mut self, resolved: Hlc) -> Merged {
-        let mut merged = Merged { resolved, enforced: u64::MAX, ..Merged::default() };
+        let mut merged = Merged { resolved, enforced: u64::MAX, gap_end: self.gap_end, ..Merged::default() };
         for page in std::mem::take(&mut self.pages).into_values().filter(|page| page.resolved >= resolved) {
             merged.pieces.extend(page.entries.pieces);
             merged.next = merged.next.into_iter().chain(page.entries.next).min();

@@ -14,6 +14,9 @@
 //!
 //! A copied element without a known write time gets the time of its read minus 2^53 µs. It beats an earlier copy, and
 //! loses to the application whatever unit that uses for its timestamps.
+//!
+//! The import reads over CQL, not from SSTables. One reader serves every Cassandra from version 3 on, and needs no
+//! access to the nodes' files. The cost is that it sees no tombstones or row markers.
 
 mod args;
 mod catalog;

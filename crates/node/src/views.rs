@@ -6,8 +6,9 @@ use crate::topology::TopologyService;
 use crate::workers::Worker;
 use cql_server::{Answer, NewTxn};
 use cql_txn::program::{BuildTask, Builder, TaskResult};
+use feed::coverage::{self, Keys};
 use protocol::message::KeysListed;
-use protocol::{Micros, NoHooks, NodeSet};
+use protocol::{Micros, NoHooks, NodeSet, TableId};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,10 +62,10 @@ async fn drive(views: &Views, mut builder: Builder) {
         let statuses = views.topology.statuses();
         let cluster = views.view.cluster.load_full();
         let able = || statuses.iter().filter(|(id, status)| status.is_able && views.view.presence.counts_on(**id));
-        let is_enforced = |group, awaited| {
+        let is_enforced = |group, tables: &[TableId], awaited| {
             let enforcing = able().filter(|(_, status)| status.enforces(cluster.epoch(), group, awaited));
             let nodes: NodeSet = enforcing.map(|(id, _)| *id).collect();
-            feed::coverage::suffices_in(&cluster.topology, group, &nodes, &NoHooks)
+            coverage::suffices_in(&cluster.topology, group, Keys::Of(tables), &nodes, &NoHooks)
         };
         let rank = able().position(|(id, _)| *id == views.view.node);
         let builds = rank.is_some() && !views.worker.is_stopping();

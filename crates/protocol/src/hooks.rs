@@ -199,6 +199,18 @@ pub enum Mutant {
     SealedBeforeApplied,
     /// A recovery may commit a transaction of a sealed placement for which it finds only votes.
     SealIgnored,
+    /// A key with an unfinished transaction is sealed with the rest of its shard.
+    StuckKeySealed,
+    /// A replica resolves a time for a table although an old transaction on that table is unfinished.
+    FeedPassesStuckTable,
+    /// A node takes the replicas that it does not hear out of the electorate, although its peers reach them.
+    OwnViewShrinks,
+    /// Slow replicas cast fast-path votes.
+    SlowReplicaVotesFast,
+    /// A recovery executes a transaction without its lost shard once a quorum has promised.
+    LostShardHearsQuorum,
+    /// A replica takes an outcome from the rows of an abandoned shard after it has promised a recovery without them.
+    LateOutcomeTaken,
     /// The fast path of a new electorate is open while transactions of the earlier one may still commit.
     ElectorateVotesAtOnce,
     /// A recovery invalidates a bundle because a replica outside the electorate has not voted for its id.
@@ -297,7 +309,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 144] = [
+    pub const ALL: [Self; 150] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -395,6 +407,12 @@ impl Mutant {
         Self::FencedBeforeOthersApply,
         Self::SealedBeforeApplied,
         Self::SealIgnored,
+        Self::StuckKeySealed,
+        Self::FeedPassesStuckTable,
+        Self::OwnViewShrinks,
+        Self::SlowReplicaVotesFast,
+        Self::LostShardHearsQuorum,
+        Self::LateOutcomeTaken,
         Self::AnyReplicaRulesOutBundle,
         Self::ElectorateVotesAtOnce,
         Self::FloorIgnored,

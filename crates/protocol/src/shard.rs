@@ -1,7 +1,7 @@
 //! A shard and the replicas that it has had in the epochs whose transactions may be unfinished.
 
 use crate::id::NodeId;
-use crate::key::{Key, Range};
+use crate::key::{Key, Range, TableId, Token};
 use crate::node_set::NodeSet;
 use crate::timestamp::{Epoch, Hlc};
 use crate::txn::FastPathKind;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
 /// Nodes that form quorums together.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub struct Replicas {
     /// All of them. Their number determines the quorum sizes.
     pub nodes: NodeSet,
@@ -20,14 +20,37 @@ pub struct Replicas {
     pub fenced: NodeSet,
     /// Those that were down when the electorate was chosen without them. They still count for slow quorums.
     /// It needs cluster version 6, and is not encoded if empty.
-    #[serde(default, skip_serializing_if = "NodeSet::is_empty")]
+    #[serde(default)]
     pub absent: NodeSet,
+    /// Whether no replica casts a fast-path vote, so that any majority resolves a time.
+    /// It needs cluster version 7, and is not encoded if false.
+    #[serde(default)]
+    pub is_slow: bool,
+}
+
+impl Serialize for Replicas {
+    /// The fields are encoded by their position, so only the defaults at the end can be left out.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { nodes, electorate, fenced, absent, is_slow } = self;
+        if *is_slow {
+            (nodes, electorate, fenced, absent, is_slow).serialize(serializer)
+        } else if !absent.is_empty() {
+            (nodes, electorate, fenced, absent).serialize(serializer)
+        } else {
+            (nodes, electorate, fenced).serialize(serializer)
+        }
+    }
 }
 
 impl Replicas {
     /// Replicas that all vote on the fast path.
     pub fn of(nodes: NodeSet) -> Self {
-        Self { electorate: nodes.clone(), nodes, fenced: NodeSet::new(), absent: NodeSet::new() }
+        Self { electorate: nodes.clone(), nodes, fenced: NodeSet::new(), absent: NodeSet::new(), is_slow: false }
+    }
+
+    /// Whether an outage has changed the electorate, or has closed the fast path.
+    pub fn is_adapted(&self) -> bool {
+        self.is_slow || !self.absent.is_empty()
     }
 
     /// Whether `node` is one of them and is not fenced.
@@ -53,6 +76,9 @@ impl Replicas {
     /// Whether every recovery invalidates a transaction for which none of `nodes` has cast a fast-path vote.
     pub fn outvotes_recovery(&self, nodes: &NodeSet) -> bool {
         let count = self.nodes.len();
+        if self.is_slow {
+            return self.voters().count_in(nodes) >= quorum::slow_quorum(count);
+        }
         let others = self.voters().len() - self.electorate.without(&self.fenced).count_in(nodes);
         others + quorum::fast_rejects_max(count, self.electorate.len(), FastPathKind::Unoptimised)
             < quorum::slow_quorum(count)
@@ -83,6 +109,36 @@ pub enum Sealing {
     Drained,
 }
 
+impl Sealing {
+    /// The stage after one more comparison.
+    pub fn next(self) -> Self {
+        if self == Self::Open { Self::Sealed } else { Self::Drained }
+    }
+}
+
+/// A key that is behind the rest of its placement, because it has a transaction that did not finish.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StuckKey {
+    /// The key's table.
+    pub table: TableId,
+    /// The key's token. Other partitions with that token count as stuck too.
+    pub token: Token,
+    /// The key's own stage.
+    pub sealing: Sealing,
+}
+
+impl StuckKey {
+    /// What stuck keys are sorted by.
+    pub fn name(&self) -> (TableId, Token) {
+        (self.table, self.token)
+    }
+
+    /// The [`Self::name`] of `key`.
+    pub fn name_of(key: &Key) -> (TableId, Token) {
+        (key.table, key.routing.token)
+    }
+}
+
 /// The replicas of a shard for the transactions that begin in some epochs.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub struct Placement {
@@ -99,13 +155,18 @@ pub struct Placement {
     /// The latest placement is always open. It needs cluster version 6, and is not encoded if open.
     #[serde(default)]
     pub sealing: Sealing,
+    /// The keys that have not reached `sealing`, sorted. It needs cluster version 7, and is not encoded if empty.
+    #[serde(default)]
+    pub stuck: Vec<StuckKey>,
 }
 
 impl Serialize for Placement {
     /// The fields are encoded by their position, so only the defaults at the end can be left out.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { since, current, pending, is_learning, sealing } = self;
-        if *sealing != Sealing::Open {
+        let Self { since, current, pending, is_learning, sealing, stuck } = self;
+        if !stuck.is_empty() {
+            (since, current, pending, is_learning, sealing, stuck).serialize(serializer)
+        } else if *sealing != Sealing::Open {
             (since, current, pending, is_learning, sealing).serialize(serializer)
         } else if *is_learning {
             (since, current, pending, is_learning).serialize(serializer)
@@ -118,7 +179,18 @@ impl Serialize for Placement {
 impl Placement {
     /// A placement without pending replicas.
     pub fn new(since: Epoch, current: Replicas) -> Self {
-        Self { since, current, pending: None, is_learning: false, sealing: Sealing::Open }
+        Self { since, current, pending: None, is_learning: false, sealing: Sealing::Open, stuck: Vec::new() }
+    }
+
+    /// The entry of `key`, if it is stuck.
+    pub fn stuck_at(&self, key: &Key) -> Option<&StuckKey> {
+        let index = self.stuck.binary_search_by_key(&StuckKey::name_of(key), StuckKey::name).ok()?;
+        Some(&self.stuck[index])
+    }
+
+    /// How far the transactions at `key` have ended.
+    pub fn sealing_at(&self, key: &Key) -> Sealing {
+        self.stuck_at(key).map_or(self.sealing, |stuck| stuck.sealing)
     }
 
     /// Whether the `next` placement only follows the replicas that have gone down or returned.
@@ -126,7 +198,7 @@ impl Placement {
         self.pending.is_none()
             && next.pending.is_none()
             && self.current.fenced == next.current.fenced
-            && self.current.absent != next.current.absent
+            && (self.current.absent != next.current.absent || self.current.is_slow != next.current.is_slow)
     }
 
     /// The sets of which every round needs a quorum.
@@ -259,10 +331,23 @@ impl Shard {
     /// Whether a transaction of an earlier electorate may still commit. No new one takes the fast path meanwhile.
     pub fn is_electing(&self) -> bool {
         self.placements.windows(2).any(|pair| {
+            let (earlier, later) = (&pair[0].current, &pair[1].current);
             pair[0].pending.is_none()
                 && pair[0].sealing != Sealing::Drained
-                && pair[0].current.electorate != pair[1].current.electorate
+                && (earlier.electorate != later.electorate || earlier.is_slow != later.is_slow)
         })
+    }
+
+    /// Whether a change of the electorate has ended without some keys.
+    pub fn has_stuck_keys(&self) -> bool {
+        self.placements.iter().any(|placement| !placement.stuck.is_empty())
+    }
+
+    /// Whether no replica may cast a fast-path vote for a new transaction on `key`.
+    pub fn bars_fast_path(&self, key: &Key) -> bool {
+        self.latest().current.is_slow
+            || self.is_electing()
+            || self.placements.iter().any(|placement| placement.stuck_at(key).is_some())
     }
 
     /// The new replicas that no quorum needs yet.

@@ -3,8 +3,9 @@
 use crate::group_set::GroupSet;
 use crate::id::NodeId;
 use crate::key::{Key, Range, RoutingKey, Token};
+use crate::loss::Loss;
 use crate::node_set::NodeSet;
-use crate::shard::{Replicas, Sealing, Shard, VotingGroup};
+use crate::shard::{Replicas, Sealing, Shard, StuckKey, VotingGroup};
 use crate::timestamp::{Epoch, Hlc, TxnId};
 use crate::trust::{Blames, Trust};
 use crate::{invariant, paranoid};
@@ -48,10 +49,9 @@ pub struct ShardMap {
     pub ring: Vec<(NodeId, Token)>,
     /// Sorted by range, without overlap.
     pub shards: Vec<Shard>,
-    /// The ranges that have lost their only replica, each with the bound of its rebuild. Nothing is known there of the
-    /// transactions below that bound. It needs cluster version 6, and is not encoded if empty.
+    /// The ranges that have started again without their data. It needs cluster version 6, and is not encoded if empty.
     #[serde(default)]
-    pub losses: Vec<(Range, Hlc)>,
+    pub losses: Vec<Loss>,
     /// Which replicas have wrong or copied rows. It needs cluster version 6, and is not encoded if empty.
     #[serde(default)]
     pub trust: Trust,
@@ -109,6 +109,7 @@ pub struct Topology {
     /// Whether any placement is learning, which spares transactions the lookup of their learners.
     has_learners: bool,
     is_electing: bool,
+    may_bar_fast_path: bool,
 }
 
 impl Topology {
@@ -123,6 +124,7 @@ impl Topology {
                 && placements.last().is_some_and(|latest| latest.sealing == Sealing::Open)
                 && placements.iter().all(|placement| placement.pending.is_some() || !placement.is_learning)
                 && placements.is_sorted_by(|one, next| one.since < next.since)
+                && placements.iter().all(|placement| placement.stuck.is_sorted_by_key(StuckKey::name))
                 && placements.iter().flat_map(|placement| placement.sets()).all(Replicas::is_well_formed);
             if !is_valid {
                 return Err(BadTopology(format!("the shard {range:?} has invalid replicas: {placements:?}")));
@@ -144,8 +146,9 @@ impl Topology {
             "a node for which the shard lookup is skipped serves every shard of the group"
         );
         let has_learners = map.shards.iter().flat_map(|shard| &shard.placements).any(|of| of.is_learning);
-        let is_electing = map.shards.iter().any(Shard::is_electing);
-        Ok(Self { replica_sets, blocked_groups, everywhere, has_learners, is_electing, map })
+        let is_electing = map.shards.iter().any(|shard| shard.is_electing() || shard.has_stuck_keys());
+        let may_bar_fast_path = is_electing || map.shards.iter().any(|shard| shard.latest().current.is_slow);
+        Ok(Self { replica_sets, blocked_groups, everywhere, has_learners, is_electing, may_bar_fast_path, map })
     }
 
     /// The ring of `nodes`: in every group g the replicas of a token are the g nodes walking clockwise from it.
@@ -266,10 +269,16 @@ impl Topology {
         self.blocked_groups
     }
 
-    /// Whether any shard [is electing](Shard::is_electing).
-    #[inline]
+    /// Whether any shard [is electing](Shard::is_electing), if only at its stuck keys.
     pub fn is_electing(&self) -> bool {
         self.is_electing
+    }
+
+    /// Whether the shard of one of `keys` [bars the fast path](Shard::bars_fast_path) there.
+    #[inline]
+    pub fn bars_fast_path(&self, keys: &[Key]) -> bool {
+        self.may_bar_fast_path
+            && keys.iter().any(|key| self.shard_of(key.routing).is_some_and(|shard| shard.bars_fast_path(key)))
     }
 
     fn is_everywhere(&self, node: NodeId, key: &Key) -> bool {
@@ -287,15 +296,22 @@ impl Topology {
             || self.shard_of(key.routing).is_some_and(|shard| shard.placement(epoch).has_voter(node))
     }
 
-    /// Whether the only replica of `key` has lost what it knew of `id`.
+    /// Whether the shard of `key` has lost what it knew of `id`.
     pub fn has_lost(&self, id: TxnId, key: &Key) -> bool {
-        self.map.losses.iter().any(|(range, bound)| id.hlc() < *bound && range.contains(key.routing))
+        self.map.losses.iter().any(|loss| loss.covers(id) && loss.range.contains(key.routing))
+    }
+
+    /// Whether the operator has given up the shard of one of `keys` since `id` began.
+    pub fn has_abandoned(&self, id: TxnId, keys: &[Key]) -> bool {
+        let mut later = self.map.losses.iter().filter(|loss| id.epoch() < loss.abandoned_in);
+        later.any(|loss| keys.iter().any(|key| loss.range.contains(key.routing)))
     }
 
     /// Whether the stores of `node` handle `key` in the transaction `id`.
     ///
     /// Once the floor of a lost shard has passed `id`, its replicas may have changed. They leave the key out, so that one
-    /// that also replicates another key of the transaction can finish it there.
+    /// that also replicates another key of the transaction can finish it there. The new replica of an abandoned
+    /// shard does so from the start.
     #[inline]
     pub fn handles(&self, node: NodeId, id: TxnId, key: &Key) -> bool {
         self.votes(node, id.epoch(), key) && (self.map.losses.is_empty() || !self.is_lost_below_floor(id, key))
@@ -303,7 +319,8 @@ impl Topology {
 
     #[cold]
     fn is_lost_below_floor(&self, id: TxnId, key: &Key) -> bool {
-        self.has_lost(id, key) && self.shard_of(key.routing).is_some_and(|shard| id.hlc() < shard.gc_floor)
+        self.has_abandoned(id, std::slice::from_ref(key))
+            || (self.has_lost(id, key) && self.shard_of(key.routing).is_some_and(|shard| id.hlc() < shard.gc_floor))
     }
 
     /// The shards that `node` has started empty in a rebuild with `bound`, and that lack their mark in
@@ -311,7 +328,7 @@ impl Topology {
     pub fn unmarked_losses(&self, node: NodeId, bound: Hlc) -> impl Iterator<Item = Range> {
         self.shards().iter().filter_map(move |shard| {
             let was_alone = shard.placements.iter().any(|placement| placement.current.voters().iter().eq([node]));
-            let is_marked = self.map.losses.iter().any(|(range, at)| *at >= bound && range.meets(&shard.range));
+            let is_marked = self.map.losses.iter().any(|loss| loss.before >= bound && loss.range.meets(&shard.range));
             (shard.gc_floor < bound && was_alone && !is_marked).then_some(shard.range)
         })
     }

@@ -82,7 +82,7 @@ fn verbs() -> Vec<Verb> {
         Verb::CheckStatus(CheckStatus { ballot: ballot() }),
         Verb::GetEphemeralReadDeps(GetEphemeralReadDeps { txn: txn(), reader: NodeId(2) }),
         Verb::ReadEphemeral(ReadEphemeral { txn: txn(), deps: deps() }),
-        Verb::Settle(Settle { ranges: vec![range()], bound: Hlc(7) }),
+        Verb::Settle(Settle::new(vec![range()], Hlc(7))),
         Verb::Forget(Forget { ranges: vec![range()], bound: Hlc(7) }),
         Verb::ListKeys(ListKeys {
             range: Range { group: 3, start: Some(Token(-9)), end: Token(9) },
@@ -180,6 +180,7 @@ fn recover_ok() -> RecoverOk {
         wait: deps(),
         no_wait: vec![id(8)],
         coordinator_rejects: Deps::NONE,
+        parts: None,
         outcome: None,
     }
 }
@@ -233,6 +234,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
         ReplyVerb::KeysListed(KeysListed { keys: vec![key(1), key(2)], is_all: false }),
         ReplyVerb::Closed(Closed { bound: Hlc(6) }),
         ReplyVerb::Settled(Settled {
+            open: Vec::new(),
             gc_before: Hlc(4),
             periods: vec![Period { number: 2, open: 1, applied: 3, sum: u64::MAX, generation: Epoch(0) }],
             ahead: Vec::new(),

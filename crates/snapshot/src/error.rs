@@ -20,6 +20,9 @@ pub enum Error {
     /// Too few replicas have answered.
     #[error("too few replicas of a shard have answered for the snapshot; try again")]
     Unavailable,
+    /// See [`feed::coverage::why_stuck`].
+    #[error("{}", feed::coverage::STUCK)]
+    Stuck,
     /// No replica that holds the snapshot has read it in time.
     #[error("the replicas of the snapshot are slow, or wait for an earlier transaction; try again")]
     TimedOut,

@@ -15,9 +15,10 @@
 
 use crate::Point;
 use crate::poll::{message, request_id};
-use feed::{Env, coverage};
+use feed::Env;
+use feed::coverage::{self, Keys};
 use protocol::message::{Reply, ReplyVerb, SnapshotId, SnapshotReply, SnapshotStep, Survey, Surveyed};
-use protocol::{Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Now, Range, Shard, TableId, TxnId};
+use protocol::{Blames, Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, Now, Range, Shard, TableId, TxnId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The surveys of each period.
@@ -62,6 +63,7 @@ struct Demand {
     since: Option<Hlc>,
 }
 
+#[derive(Default)]
 struct Moment {
     at: Hlc,
     /// Those that all holders have pinned.
@@ -71,6 +73,8 @@ struct Moment {
     holders: NodeSet,
     /// Whether each shard has a holder.
     is_complete: bool,
+    /// The nodes that were blamed in the group when the moment became complete, and that it therefore does not rely on.
+    blamed: NodeSet,
     /// The time before which every acknowledged transaction is in the moment.
     fresh_at: Option<Micros>,
 }
@@ -118,7 +122,13 @@ impl Moments {
     }
 
     /// The newest moment of the `wanted` tables, if it is at most `within` old. Further ones are made from now on.
-    pub fn find(&mut self, now: Now, wanted: &Wanted, within: Micros, hooks: &impl Hooks) -> Option<Recent> {
+    pub fn find(
+        &mut self,
+        now: Now,
+        (wanted, within): (&Wanted, Micros),
+        blames: &Blames,
+        hooks: &impl Hooks,
+    ) -> Option<Recent> {
         let group = self.groups.entry(wanted.group).or_default();
         let until = now.mono + within.max(Micros(WANTED_PERIODS * self.period.0));
         let mut since = Some(Hlc(0));
@@ -133,6 +143,9 @@ impl Moments {
         }
         let has_tables = |moment: &Moment| wanted.tables.iter().all(|(table, _)| moment.tables.contains(table));
         let moment = group.moments.iter().rfind(|moment| moment.is_complete && has_tables(moment))?;
+        if blames.within(Range::whole(wanted.group)).without(&moment.blamed).count_in(&moment.holders) > 0 {
+            return None;
+        }
         // Values expire by the moment's time, so that counts too.
         let mut age = now.wall - Micros(moment.at.0);
         if !hooks.mutant(Mutant::LocalReadTrustsClock) {
@@ -272,7 +285,7 @@ impl Group {
         for round in rounds.iter_mut().filter(|round| round.has_news) {
             round.has_news = false;
             let answered = round.answers.keys().copied().collect();
-            if !shards.iter().all(|shard| coverage::suffices(shard, &answered, env.hooks)) {
+            if !shards.iter().all(|shard| coverage::suffices(shard, Keys::All, &answered, env.hooks)) {
                 continue;
             }
             if !std::mem::replace(&mut round.has_mark, true) {
@@ -304,8 +317,7 @@ impl Group {
         let index = self.moments.partition_point(|moment| moment.at < at);
         if self.moments.get(index).is_none_or(|moment| moment.at != at) {
             let tables = round.tables.clone();
-            let moment =
-                Moment { at, tables, matches: Vec::new(), holders: NodeSet::new(), is_complete: false, fresh_at: None };
+            let moment = Moment { at, tables, ..Moment::default() };
             self.moments.insert(index, moment);
         }
         let moment = &mut self.moments[index];
@@ -323,7 +335,7 @@ impl Group {
                 let mut of_replicas = shards.iter().filter(|shard| shard.nodes() == replicas);
                 let found = (node, replicas.clone());
                 if !moment.matches.contains(&found)
-                    && of_replicas.all(|shard| coverage::suffices(shard, &same, env.hooks))
+                    && of_replicas.all(|shard| coverage::suffices(shard, Keys::All, &same, env.hooks))
                 {
                     moment.matches.push(found);
                 }
@@ -332,7 +344,11 @@ impl Group {
                 moment.holders.insert(node);
             }
         }
-        moment.is_complete |= shards.iter().all(|shard| able_readers(shard, env).count_in(&moment.holders) > 0);
+        if shards.iter().all(|shard| able_readers(shard, env).count_in(&moment.holders) > 0) {
+            let blames = env.topology.blames();
+            moment.is_complete = true;
+            moment.blamed = shards.iter().fold(NodeSet::new(), |all, shard| all.union(&blames.within(shard.range)));
+        }
     }
 
     fn drop_old_moments(&mut self, paged: &BTreeMap<Hlc, Micros>) {
@@ -349,12 +365,34 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_moment_serves_no_read_once_its_holder_is_blamed() {
+        let table = TableId(64);
+        let wanted = Wanted { group: 3, tables: [(table, 0)].into_iter().collect() };
+        let mut moments = Moments::new(Micros::from_secs(1));
+        let now = Now { mono: Micros(5), wall: Micros(5) };
+        let find = |moments: &mut Moments, blames: &Blames| {
+            moments.find(now, (&wanted, Micros::from_secs(9)), blames, &protocol::NoHooks).is_some()
+        };
+        let mut blames = Blames::default();
+        assert!(!find(&mut moments, &blames));
+        let group = moments.groups.get_mut(&3).unwrap();
+        group.demands.get_mut(&table).unwrap().since = Some(Hlc(0));
+        let holders = [NodeId(1)].into_iter().collect();
+        let fresh_at = Some(now.mono);
+        group.moments.push(Moment { tables: vec![table], holders, is_complete: true, fresh_at, ..Moment::default() });
+        for (node, serves) in [(2, true), (1, false)] {
+            blames.add(NodeId(node), table, protocol::Blame { group: 3, rows: None, since: Epoch(1) });
+            assert_eq!(find(&mut moments, &blames), serves);
+        }
+    }
+
+    #[test]
     fn moments_are_wanted_for_a_minute_or_the_longest_bound() {
         let mut moments = Moments::new(Micros::from_secs(1));
         let wanted = Wanted { group: 3, tables: vec![(TableId(1), 0)] };
         let now = Now { mono: Micros(0), wall: Micros(0) };
         for (within, until) in [(5, 60), (3600, 3600), (5, 3600)] {
-            moments.find(now, &wanted, Micros::from_secs(within), &protocol::NoHooks);
+            moments.find(now, (&wanted, Micros::from_secs(within)), &Blames::default(), &protocol::NoHooks);
             assert_eq!(moments.groups[&3].demands[&TableId(1)].until, Micros::from_secs(until));
         }
     }

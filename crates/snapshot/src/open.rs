@@ -2,7 +2,8 @@
 
 use crate::poll::Poll;
 use crate::{Error, Response};
-use feed::{Env, coverage};
+use feed::Env;
+use feed::coverage::{self, Keys};
 use protocol::message::{SnapshotId, SnapshotReply, SnapshotStep};
 use protocol::{Hlc, Hooks, Micros, Mutant, NodeSet, Range, Topology};
 use std::collections::BTreeSet;
@@ -79,11 +80,12 @@ impl Open {
         shards.fold(NodeSet::new(), |all, (_, shard)| all.union(&shard.latest().voters()))
     }
 
+    /// Each read has the writes at its own keys named by sufficient replicas, which have raised their floors.
     fn covered<H: Hooks>(&self, env: &Env<'_, H>, nodes: &NodeSet) -> BTreeSet<u8> {
         self.groups
             .iter()
             .copied()
-            .filter(|group| coverage::suffices_in(env.topology, *group, nodes, env.hooks))
+            .filter(|group| coverage::suffices_in(env.topology, *group, Keys::NONE, nodes, env.hooks))
             .collect()
     }
 }

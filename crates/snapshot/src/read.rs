@@ -5,7 +5,8 @@
 use crate::poll::Poll;
 use crate::readers::{Part, Readers};
 use crate::{Error, Point, Response};
-use feed::{Env, coverage};
+use feed::Env;
+use feed::coverage::{self, Keys};
 use protocol::message::{
     KeysListed, ListKeys, RangeDeps, RangeRead, ReadRange, Reply, SnapshotLoss, SnapshotRead, SnapshotReply,
     SnapshotScope, SnapshotStep,
@@ -58,9 +59,9 @@ impl Read {
     pub(crate) fn advance<H: Hooks>(&mut self, env: &mut Env<'_, H>, age: Micros) -> Option<Result<Response, Error>> {
         self.readers.take_if(|(epoch, _)| *epoch < env.topology.reshaped());
         if self.readers.is_none()
-            && let Err(loss) = self.name(env)
+            && let Err(error) = self.name(env)
         {
-            return Some(Err(Error::Lost(loss)));
+            return Some(Err(error));
         }
         let found = match self.readers.as_mut()?.1.advance(env, age)? {
             Ok(found) => found.into_iter().reduce(SnapshotReply::join),
@@ -86,14 +87,14 @@ impl Read {
     }
 
     /// Starts the readers once enough replicas have named their writes.
-    fn name<H: Hooks>(&mut self, env: &mut Env<'_, H>) -> Result<(), SnapshotLoss> {
+    fn name<H: Hooks>(&mut self, env: &mut Env<'_, H>) -> Result<(), Error> {
         let topology = env.topology;
         let shards = match &self.scope {
             SnapshotScope::Keys(keys) => shards_of(topology, keys).unwrap_or_default(),
             SnapshotScope::Range(list) => topology.shards_in(list.range).map(|(_, shard)| shard).collect(),
         };
         if shards.is_empty() {
-            return Err(SnapshotLoss::TableChanged);
+            return Err(Error::Lost(SnapshotLoss::TableChanged));
         }
         self.named = RangeDeps::default();
         self.holders = self.holders.iter().filter(|node| env.nodes.contains(node)).collect();
@@ -113,15 +114,23 @@ impl Read {
         Ok(())
     }
 
-    fn has_all_names<H: Hooks>(&mut self, env: &mut Env<'_, H>, shards: &[&Shard]) -> Result<bool, SnapshotLoss> {
+    fn has_all_names<H: Hooks>(&mut self, env: &mut Env<'_, H>, shards: &[&Shard]) -> Result<bool, Error> {
         self.naming.ask(env, &shards.iter().fold(NodeSet::new(), |all, shard| all.union(&coverage::deciders(shard))));
         for answer in self.naming.answers.values() {
             if let SnapshotReply::Lost(loss) = answer {
-                return Err(*loss);
+                return Err(Error::Lost(*loss));
             }
         }
         let served = self.naming.served();
-        if !shards.iter().all(|shard| coverage::suffices(shard, &served, env.hooks)) {
+        let keys = match &self.scope {
+            SnapshotScope::Keys(keys) => Keys::Listed(keys),
+            SnapshotScope::Range(list) => Keys::Of(std::slice::from_ref(&list.table)),
+        };
+        let up = served.union(&env.nodes.iter().copied().collect());
+        if shards.iter().any(|shard| coverage::why_stuck(shard, keys, &up, env.hooks).is_some()) {
+            return Err(Error::Stuck);
+        }
+        if !shards.iter().all(|shard| coverage::suffices(shard, keys, &served, env.hooks)) {
             return Ok(false);
         }
         for answer in self.naming.answers.values() {

@@ -107,7 +107,7 @@ impl Replica {
     /// Builds the new views and unique indexes. `observe` gets each transaction of the builds.
     pub(crate) fn build(&mut self, mut observe: impl FnMut(Bound)) {
         let mut builder = Builder::new(u64::MAX);
-        while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _| true) {
+        while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _, _| true) {
             let result = match task {
                 BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.rows.keys(), &list)),
                 BuildTask::Transact(bound) => {

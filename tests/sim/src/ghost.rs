@@ -4,6 +4,7 @@
 //! The checker codes are defined in `tests/sim/README.md`. Quorum sizes are computed independently of the
 //! code under test.
 
+mod abandoned;
 mod applies;
 mod stamps;
 #[cfg(test)]
@@ -49,6 +50,8 @@ pub(crate) struct TxnGhost {
     /// Nodes on which the status has reached at least Committed.
     holders: NodeSet,
     pub(crate) outcome: Option<Arc<Outcome>>,
+    /// The nodes that have journalled its outcome, a part of it, or its invalidation.
+    witnesses: NodeSet,
     /// The stable dependencies recorded by each store.
     pub(crate) stable: BTreeMap<(NodeId, StoreId), Deps>,
 }
@@ -84,6 +87,7 @@ type At = (NodeId, StoreId);
 pub(crate) struct Ghost {
     /// The nodes that have begun a rebuild.
     pub(crate) lost_disks: NodeSet,
+    abandoned: abandoned::Abandoned,
     pub(crate) txns: BTreeMap<TxnId, TxnGhost>,
     /// The highest ballot that each store has promised in a reply.
     promised: BTreeMap<(At, TxnId), Ballot>,
@@ -382,6 +386,9 @@ impl Ghost {
 
     /// Checks and records a delta that a store appends to the journal.
     pub(crate) fn on_append(&mut self, at: At, id: TxnId, diff: &CommandDiff) {
+        if !self.counts_append(at.0, id, diff) {
+            return;
+        }
         if diff.status == Some(Status::PreAccepted) && diff.promised.is_none() {
             self.txn(id).admitted.insert(at.0);
         }
@@ -468,7 +475,8 @@ impl Ghost {
     fn is_at(&self, at: At, id: TxnId, key: &Key) -> bool {
         let is_local = self.place.as_ref().is_some_and(|(slices, _)| slices.store_of(key.routing) == at.1);
         let shard = self.topology_of(at).and_then(|topology| topology.shard_of(key.routing));
-        is_local && shard.is_some_and(|shard| takes_part(shard, at.0, id))
+        let is_abandoned = self.topology_of(at).is_some_and(|of| of.has_abandoned(id, std::slice::from_ref(key)));
+        is_local && !is_abandoned && shard.is_some_and(|shard| takes_part(shard, at.0, id))
     }
 
     fn topology_of(&self, at: At) -> Option<&Arc<Topology>> {

@@ -161,9 +161,15 @@ impl Search {
             Mutant::FencedBeforeOthersApply
             | Mutant::FloorIgnored
             | Mutant::LostShardInvalidates
+            | Mutant::LostShardHearsQuorum
+            | Mutant::LateOutcomeTaken
             | Mutant::LossUnmarked => (Reshape, None, 10_000, LOST),
             Mutant::SealedBeforeApplied => (Reshape, None, 10_000, &["I7"]),
-            Mutant::SealIgnored => (Reshape, None, 10_000, &["T-FEED"]),
+            Mutant::SealIgnored
+            | Mutant::StuckKeySealed
+            | Mutant::FeedPassesStuckTable
+            | Mutant::SlowReplicaVotesFast => (Reshape, None, 10_000, &["T-FEED"]),
+            Mutant::OwnViewShrinks => (Reshape, None, 10_000, &["T-REGION"]),
             Mutant::ElectorateVotesAtOnce => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),

@@ -40,6 +40,35 @@ pub(crate) fn cut(region: &NodeSet, nodes: &[NodeId], from: u64, until: u64) -> 
     LinkPeriod { from, until, fault: LinkFault::Cut, links, class: FaultClass::Partition }
 }
 
+/// The links between the regions that are cut, with one bit for each direction of each.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Cuts(pub(crate) u8);
+
+impl Cuts {
+    /// Any matrix with a cut. Half of them cut only whole links.
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        let whole = 1 + rng.below(7) as u8;
+        Self(if rng.percent(50) { whole | whole << 3 } else { 1 + rng.below(63) as u8 })
+    }
+
+    fn has(self, from: NodeId, to: NodeId) -> bool {
+        let [from, to] = [from, to].map(|node| (node.0 as usize - 1) % REGIONS.len());
+        // Bit n is from region n to the next, and bit n + 3 is the way back.
+        from != to && self.0 >> (if to == (from + 1) % REGIONS.len() { from } else { to + 3 }) & 1 == 1
+    }
+
+    /// Those of `nodes` with which `node` has no link that works both ways.
+    pub(crate) fn unreached_by(self, node: NodeId, nodes: &[NodeId]) -> NodeSet {
+        nodes.iter().copied().filter(|other| self.has(node, *other) || self.has(*other, node)).collect()
+    }
+
+    pub(crate) fn period(self, nodes: &[NodeId], from: u64, until: u64) -> LinkPeriod {
+        let all = nodes.iter().flat_map(|one| nodes.iter().map(move |other| (*one, *other)));
+        let links = all.filter(|(one, other)| self.has(*one, *other)).collect();
+        LinkPeriod { from, until, fault: LinkFault::Cut, links, class: FaultClass::Partition }
+    }
+}
+
 impl Founding {
     /// The nodes take the regions in turns. The lists have a replica on each of the `count` founders.
     pub(crate) fn in_regions(count: u32) -> Self {
@@ -68,7 +97,7 @@ impl Founding {
 }
 
 impl Options {
-    /// Adds outages of whole regions to the storm. They may overlap, and most outlast the change of an electorate.
+    /// Adds outages of whole regions, and cuts between regions, to the storm. They may overlap, and most outlast the change of an electorate.
     pub(crate) fn add_regional_outages(&mut self, rng: &mut Rng) {
         let nodes = self.node_ids();
         for _ in 0..1 + rng.below(4) {
@@ -87,6 +116,12 @@ impl Options {
             };
             self.storm.classes.insert(class);
             self.storm.planned.extend(lost.iter().map(|node| Planned { at, node, fault, class }));
+        }
+        for _ in 0..rng.below(3) {
+            let at = 1 + rng.below(self.fault_end);
+            let until = self.fault_end.min(at + 200 + rng.below(2500));
+            self.storm.classes.insert(FaultClass::Partition);
+            self.storm.links.push(Cuts::draw(rng).period(&nodes, at, until));
         }
     }
 }

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 53] = [
+const ONLY_SCRIPTED: [Mutant; 59] = [
     Mutant::WithdrawalClosesNothing,
     Mutant::WithdrawsFromOneReplica,
     Mutant::DelegateRunsCopies,
@@ -30,6 +30,12 @@ const ONLY_SCRIPTED: [Mutant; 53] = [
     Mutant::AnyReplicaRulesOutBundle,
     Mutant::SealedBeforeApplied,
     Mutant::SealIgnored,
+    Mutant::StuckKeySealed,
+    Mutant::FeedPassesStuckTable,
+    Mutant::OwnViewShrinks,
+    Mutant::SlowReplicaVotesFast,
+    Mutant::LostShardHearsQuorum,
+    Mutant::LateOutcomeTaken,
     Mutant::ElectorateVotesAtOnce,
     Mutant::OutdatedEntryLosesNewWrites,
     Mutant::ComparedBeforeFlush,

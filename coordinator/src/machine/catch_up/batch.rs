@@ -75,7 +75,7 @@ impl Batch {
             cx.send(silent.iter(), *id, scope.clone(), Verb::CheckStatus(CheckStatus { ballot: Ballot::MAX }));
         }
         if let Some(barrier) = self.barrier {
-            let empty = Verb::Settle(Settle { ranges: Vec::new(), bound: Hlc(0) });
+            let empty = Verb::Settle(Settle::new(Vec::new(), Hlc(0)));
             cx.send([cx.config.node], barrier, Scope::nowhere(), empty);
         }
     }

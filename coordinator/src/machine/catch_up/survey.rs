@@ -59,7 +59,7 @@ impl Survey {
                 silent,
                 set.request,
                 Scope::nowhere(),
-                Verb::Settle(Settle { ranges: set.replicas.ranges.clone(), bound }),
+                Verb::Settle(Settle::new(set.replicas.ranges.clone(), bound)),
             );
         }
     }

@@ -19,6 +19,9 @@
 //! Only an outcome is ever added, and an outcome exists only for a committed transaction. A write is added only above
 //! the key's GC watermark, so no purged deletion covers it. Nothing is decided by a vote or a clock. What the survivors
 //! have no record of cannot be listed; [`Remains`] and [`Sources::unlisted`] say where that may be.
+//!
+//! After a lost quorum, the remaining data is salvaged offline, into a backup. A salvage changes no remaining disk, so
+//! it can be repeated. The new cluster's id shuts the lost nodes out.
 
 mod sources;
 

@@ -115,7 +115,7 @@ impl Replicas {
     pub(super) fn build(&mut self, ddl: &str) {
         self.run(ddl);
         let mut builder = Builder::new(u64::MAX);
-        while let Some(task) = builder.poll(Micros(0), &self.schema, &|_, _| true) {
+        while let Some(task) = builder.poll(Micros(0), &self.schema, &|_, _, _| true) {
             let result = match task {
                 BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.truth.keys(), &list)),
                 BuildTask::Transact(bound) => TaskResult::Executed(self.transact(&bound)),

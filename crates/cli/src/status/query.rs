@@ -141,7 +141,7 @@ pub(super) struct Member {
 impl NodeStatus {
     /// Whether the node counts towards quorums. A fenced node does not, until it has streamed its rows again.
     pub(super) fn votes(&self) -> bool {
-        let is_fenced = ["fenced", "rejoining"].iter().any(|state| self.reason == Some(not_normal(state)));
+        let is_fenced = ["fencing", "fenced", "rejoining"].iter().any(|state| self.reason == Some(not_normal(state)));
         self.up && !is_fenced && !self.is_hung() && !self.has(Condition::NotAdmitted)
     }
 

@@ -3,6 +3,8 @@
 //! A node that has lost votes must not vote again, so its peers check its journal whenever it connects. The host gives
 //! each [`Input`] to [`NodeAdmission::step`], appends the [`NodeMetadata`] to the journal when it is asked to, and then
 //! presents the node to its peers with [`NodeAdmission::profile`].
+//!
+//! Each journal has a random id for that. A node's first start waits until a majority of its peers has recorded the id.
 
 mod history;
 mod journal_id;

@@ -12,9 +12,9 @@ use super::interface::{Effect, Input, Outbox};
 use crate::Cluster;
 use crate::steps::bypass::can_bypass;
 use crate::steps::electorate::can_seal;
-use protocol::message::{Forget, Message, Reply, ReplyVerb, Request, Settle, Settled, Verb};
+use protocol::message::{Except, Forget, Message, Reply, ReplyVerb, Request, Settle, Settled, Verb};
 use protocol::{Cardinality, Domain, Epoch, Hlc, Micros, NodeClock, NodeId, NodeSet, Now, Range, ReplicaSet, Scope};
-use protocol::{Shard, TxnId, TxnKind, TxnShape};
+use protocol::{Key, Shard, TxnId, TxnKind, TxnShape};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A time above every id.
@@ -25,6 +25,9 @@ const REQUEST_KIND: TxnKind = TxnKind::Read;
 
 /// The shards that match wait this many rounds for the others, which saves epochs.
 const ROUNDS_MAX: u32 = 4;
+
+/// A key that has an unfinished transaction of an earlier electorate after this many rounds is stuck.
+const STUCK_ROUNDS: u32 = 2;
 
 impl Input {
     /// Whether `reply` answers the agent's comparison of transactions or of rows, and no request of the coordinator.
@@ -45,8 +48,8 @@ pub(super) enum Subject<'a> {
     /// Those of the earlier placements of the shards that have kept one of these fenced nodes, at the other replicas.
     /// A match only shows that another bypass is worth trying.
     Kept(&'a NodeSet),
-    /// Those of the earlier placements of the shards whose electorate is changing, at the replicas other than these.
-    Electing(&'a NodeSet),
+    /// Those of the earlier placements of the shards whose electorate is changing, at the replicas that are not `away`.
+    Electing { away: &'a NodeSet, spares_stuck: bool },
     /// Those with ids below `bound`, at all replicas of the shards that `node` receives.
     Received { node: NodeId, bound: Hlc },
     /// Those with ids below `bound`, at all replicas of each shard that waits for no fenced node.
@@ -59,10 +62,26 @@ struct ComparedSet {
     others: NodeSet,
     /// The first generation that is left out.
     since: Epoch,
+    /// The keys that are left out, sorted.
+    stuck: Vec<Key>,
     counts: BTreeMap<NodeId, Settled>,
 }
 
 impl ComparedSet {
+    /// Leaves out the keys at which a replica has reported an unfinished transaction. Returns whether there are new ones.
+    fn spare_open_keys(&mut self) -> bool {
+        let open: BTreeSet<&Key> = self.counts.values().flat_map(|counts| &counts.open).chain(&self.stuck).collect();
+        let count = open.len();
+        let mut stuck = Vec::from_iter(open.into_iter().cloned());
+        Except::limit(&mut stuck);
+        if count == self.stuck.len() || stuck.len() < count {
+            return false;
+        }
+        self.stuck = stuck;
+        self.counts.clear();
+        true
+    }
+
     fn matches(&self, period: Micros) -> bool {
         if self.counts.len() < self.others.len() {
             return false;
@@ -92,6 +111,8 @@ pub(super) struct Comparison {
     /// The sets that do not match yet, by the id of their requests.
     sets: BTreeMap<TxnId, ComparedSet>,
     matching: BTreeSet<Range>,
+    /// The keys without which those shards match.
+    pub(super) stuck: BTreeMap<Range, Vec<Key>>,
     rounds: u32,
     next_round: Micros,
 }
@@ -113,10 +134,14 @@ impl Comparison {
             let Some(sets) = compared_sets(turn, cluster, subject) else { return };
             self.sets = sets;
         }
+        let spares_stuck = matches!(subject, Subject::Electing { spares_stuck: true, .. });
+        if spares_stuck && self.rounds >= STUCK_ROUNDS {
+            self.spare_open_keys(turn, cluster);
+        }
         self.rounds = self.rounds.saturating_add(1);
         self.next_round = now.mono + interval;
         let bound = match subject {
-            Subject::Bypass | Subject::Kept(_) | Subject::Electing(_) => END,
+            Subject::Bypass | Subject::Kept(_) | Subject::Electing { .. } => END,
             Subject::Received { bound, .. } | Subject::Overdue { bound, .. } => bound,
         };
         for (id, set) in &self.sets {
@@ -129,7 +154,20 @@ impl Comparison {
                     send(id, Verb::Forget(Forget { ranges: Vec::from_iter(ranges), bound }));
                 }
             }
-            send(*id, Verb::Settle(Settle { ranges: set.replicas.ranges.clone(), bound }));
+            let except = spares_stuck.then(|| Box::new(Except { keys: set.stuck.clone(), before: set.since }));
+            send(*id, Verb::Settle(Settle { ranges: set.replicas.ranges.clone(), bound, except }));
+        }
+    }
+
+    fn spare_open_keys(&mut self, turn: (Now, &NodeClock), cluster: &Cluster) {
+        for (mut id, mut set) in std::mem::take(&mut self.sets) {
+            // A late reply about other keys must not count, so the requests get a new id.
+            if let Some(new) = request_id(turn, cluster, REQUEST_KIND)
+                && set.spare_open_keys()
+            {
+                id = new;
+            }
+            self.sets.insert(id, set);
         }
     }
 
@@ -140,6 +178,7 @@ impl Comparison {
         set.counts.insert(from, counts.clone());
         if set.matches(period) {
             self.matching.extend(&set.replicas.ranges);
+            self.stuck.extend(set.replicas.ranges.iter().map(|range| (*range, set.stuck.clone())));
             self.sets.remove(&reply.txn_id);
         }
     }
@@ -190,7 +229,7 @@ fn compared_sets(
                 let available = shards.filter(|shard| can_bypass(shard, away));
                 sets.extend(available.filter_map(|shard| shard_without(replicas, shard, away)));
             }
-            Subject::Electing(away) => {
+            Subject::Electing { away, .. } => {
                 let electing = shards.filter(|shard| can_seal(shard, away));
                 sets.extend(electing.map(|shard| earlier_placements(replicas, shard, away)));
             }
@@ -201,9 +240,7 @@ fn compared_sets(
             }
             Subject::Received { node, .. } => {
                 if replicas.nodes.contains(node) && shards.any(|shard| !shard.has_reader(node)) {
-                    let others = replicas.nodes.clone();
-                    let since = Epoch(u64::MAX);
-                    sets.push(ComparedSet { replicas: replicas.clone(), others, since, counts: BTreeMap::new() });
+                    sets.push(whole_set(replicas.clone()));
                 }
             }
         }
@@ -224,16 +261,12 @@ fn earlier_placements(set: &ReplicaSet, shard: &Shard, absent: &NodeSet) -> Comp
 
 /// All transactions and replicas of one shard of `set`.
 fn whole_shard(set: &ReplicaSet, shard: &Shard) -> ComparedSet {
-    ComparedSet {
-        replicas: ReplicaSet {
-            nodes: set.nodes.clone(),
-            generations: set.generations.clone(),
-            ranges: vec![shard.range],
-        },
-        others: set.nodes.clone(),
-        since: Epoch(u64::MAX),
-        counts: BTreeMap::new(),
-    }
+    whole_set(ReplicaSet { nodes: set.nodes.clone(), generations: set.generations.clone(), ranges: vec![shard.range] })
+}
+
+fn whole_set(replicas: ReplicaSet) -> ComparedSet {
+    let others = replicas.nodes.clone();
+    ComparedSet { replicas, others, since: Epoch(u64::MAX), stuck: Vec::new(), counts: BTreeMap::new() }
 }
 
 #[cfg(test)]
@@ -248,12 +281,13 @@ mod tests {
         let counts = replies.iter().map(|(gc_before, periods)| Settled {
             gc_before: Hlc(*gc_before),
             periods: periods.to_vec(),
-            ahead: Vec::new(),
+            ..Settled::default()
         });
         let set = ComparedSet {
             replicas: ReplicaSet { nodes, generations, ranges: Vec::new() },
             others: (1..=2).map(NodeId).collect(),
             since: Epoch(5),
+            stuck: Vec::new(),
             counts: (1..).map(NodeId).zip(counts).collect(),
         };
         set.matches(Micros(10))

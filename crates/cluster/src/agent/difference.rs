@@ -11,6 +11,10 @@
 //! - No replica has purged above it, since it was set after all had stopped purging for the move. So later writes merge.
 //!
 //! Both sides purge at the floor before they hash. A page therefore holds by itself, whichever source has sent it.
+//!
+//! A fenced node keeps its stale rows, and compares a hash of each with another replica. That serves an absence of any
+//! length, and the others can purge meanwhile. Hashes of ranges would save little, because scattered changes touch most
+//! ranges.
 
 use super::interface::{Config, Effect, Outbox, Outdated};
 use coordinator::Transfer;

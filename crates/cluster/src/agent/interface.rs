@@ -44,6 +44,8 @@ pub struct Local {
     pub allows_identity: bool,
     /// Whether every node grants leases on the schema and knows lost, blamed and absent replicas, which need cluster version 6.
     pub allows_leases: bool,
+    /// Whether every node reports its links, and knows slow replicas, stuck keys and abandoned shards, which need cluster version 7.
+    pub shares_links: bool,
     /// The id of the node's journal, if a rebuild has created that.
     pub rebuilt: Option<u64>,
     /// The journal's number of syncs, if records are waiting for the next one.
@@ -161,6 +163,8 @@ pub enum Effect {
     Drop(DroppedTables),
     /// Bind clients' statements against this schema.
     Publish(Arc<Schema>),
+    /// Start the sync points of the replica sets that have these shards.
+    SyncPoint(Vec<Range>),
     /// Run a write transaction.
     Propose(Job, Proposal),
     /// Mark entries of the stores' rows as outdated, and then merge entries into the rows.

@@ -8,11 +8,13 @@ mod erasure;
 mod interface;
 mod lease;
 mod liveness;
+mod outage;
 mod overdue;
 mod parity;
 mod peers;
 mod proposer;
 mod purging;
+mod reach;
 mod saved_drops;
 mod stream;
 mod transition;
@@ -20,6 +22,7 @@ mod watch;
 
 pub use interface::{AwaitedDrops, Config, Effect, Input, Job, Local, Outdated, Progress, Stored};
 pub use lease::SchemaTrust;
+pub use outage::Outage;
 pub use saved_drops::PendingDrops;
 
 use crate::{Cluster, Message, Register, Status};
@@ -37,6 +40,7 @@ use protocol::message::ReplyVerb;
 use protocol::{
     Bytes, Distances, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, StoreReport, invariant,
 };
+use reach::Reach;
 use saved_drops::SavedDrops;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,6 +97,7 @@ pub struct Agent<H> {
     /// When the next status is due.
     announce_at: Micros,
     peers: Peers,
+    reach: Reach,
     /// What each node, including this one, has last measured.
     distances: BTreeMap<NodeId, Distances>,
     distances_due: Micros,
@@ -135,6 +140,7 @@ impl<H: Hooks> Agent<H> {
             agreement: Agreement::new(&schema, &drops),
             saved_drops: SavedDrops::new(drops),
             peers: Peers::new(config.heartbeat),
+            reach: Reach::default(),
             distances: BTreeMap::new(),
             distances_due: Micros(0),
             leases: Leases::default(),
@@ -264,9 +270,10 @@ impl<H: Hooks> Agent<H> {
         self.announce_distances(now);
         self.stream.advance((now, clock), &self.config, (&self.cluster, compares_rows), &self.hooks, &mut self.out);
         self.check_parity(now, clock);
+        let reached = self.follow_links(now);
+        self.watch(now, &reached);
+        self.propose(now, clock, &reached);
         let up = self.statuses(now);
-        self.watch(now, &up);
-        self.propose(now, clock, &up);
         let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
         let versions = Versions {
             published: self.published,
@@ -320,6 +327,7 @@ impl<H: Hooks> Agent<H> {
                 self.distances_due = now.mono;
             }
             Input::Message(from, Message::Distances(distances)) => drop(self.distances.insert(from, distances)),
+            Input::Message(from, Message::Links(links)) => self.reach.on_report(from, links, now.mono),
             Input::Message(from, Message::Fetch(register, above)) => self.serve(from, register, above),
             Input::Message(_, Message::Value(register, value)) | Input::Written(register, value) => {
                 self.learn(register, value)

@@ -3,11 +3,12 @@
 use super::comparison::{Comparison, Subject};
 use super::interface::{Effect, Job};
 use super::{Agent, transition};
+use crate::change::Refusal;
 use crate::metadata::BYTES_MAX;
 use crate::steps::{Planner, electorate, fencing};
 use crate::trust::Origin;
 use crate::{Change, Cluster, Metadata, MovePhase, Proposal, Register, State, Status};
-use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
+use protocol::{Blob, Bytes, Epoch, Hlc, Hooks, Loss, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The most requests that wait.
@@ -22,6 +23,9 @@ const TURN_BEATS: u64 = 4;
 
 /// In heartbeats: how long a joining node that is ready waits for the other joining nodes.
 const JOIN_BEATS: u64 = 20;
+
+/// The rounds after which stuck keys are compared again.
+const STUCK_RETRY_ROUNDS: u32 = 16;
 
 /// The pause after a proposal without a result doubles this many times, from an eighth of a heartbeat.
 const DOUBLINGS_MAX: u32 = 6;
@@ -166,7 +170,11 @@ impl<H: Hooks> Agent<H> {
     fn requested(&mut self, now: Now) -> Option<Metadata> {
         while let Some((ticket, change, _)) = self.proposer.requests.front() {
             let is_up = |node| node == self.config.node || change.counts_as_up(self.peers.status(node, now.mono));
-            match change.apply(&self.cluster.metadata, &self.schema, &is_up) {
+            let applied = match change {
+                Change::Abandon(nodes, confirmed) => self.abandon(now, nodes, confirmed).map_err(Refusal::from),
+                _ => change.apply(&self.cluster.metadata, &self.schema, &is_up),
+            };
+            match applied {
                 Ok(next) if next != self.cluster.metadata => return Some(next),
                 result => self.out.push(Effect::Answer(*ticket, result.map(drop).map_err(|refusal| refusal.text))),
             }
@@ -183,8 +191,8 @@ impl<H: Hooks> Agent<H> {
             return None;
         }
         let mut next = self.cluster.metadata.clone();
-        next.map.losses.retain(|(range, _)| !lost.contains(range));
-        next.map.losses.extend(lost.into_iter().map(|range| (range, bound)));
+        next.map.losses.retain(|loss| loss.is_abandoned() || !lost.contains(&loss.range));
+        next.map.losses.extend(lost.into_iter().map(|range| Loss::rebuilt(range, bound)));
         Some(next)
     }
 
@@ -206,11 +214,14 @@ impl<H: Hooks> Agent<H> {
     /// Continues the comparison that ends a change of electorates. Its answers hold only for the nodes that it has asked.
     fn compare_for_election(&mut self, now: Now, clock: &NodeClock) {
         let away = electorate::away(&self.obstacles(now), self.urgency(now));
-        if self.election.1 != away {
+        let (comparison, asked_without) = &self.election;
+        let has_stuck_keys = comparison.stuck.values().any(|keys| !keys.is_empty());
+        if *asked_without != away || (has_stuck_keys && comparison.rounds() >= STUCK_RETRY_ROUNDS) {
             self.election = (Comparison::default(), away);
         }
         let (comparison, away) = &mut self.election;
-        comparison.ask((now, clock), (&self.cluster, Subject::Electing(away)), self.config.heartbeat, &mut self.out);
+        let subject = Subject::Electing { away, spares_stuck: self.local.shares_links };
+        comparison.ask((now, clock), (&self.cluster, subject), self.config.heartbeat, &mut self.out);
     }
 
     fn next_step(&mut self, now: Now, clock: &NodeClock, statuses: &BTreeMap<NodeId, Status>) -> Option<Metadata> {
@@ -238,12 +249,14 @@ impl<H: Hooks> Agent<H> {
         // shard has no transaction yet, and its replicas reject those below a node's purge horizon (see `purging.rs`).
         let floor = Hlc(now.wall.0.saturating_sub(lag.0 / 2) / period.0.max(1) * period.0).max(reported);
         let planner = Planner {
+            node: self.config.node,
             cluster: &self.cluster,
             schema: &self.schema,
             statuses,
             distances: &self.distances,
             obstacles: self.obstacles(now),
             urgency: self.urgency(now),
+            dispute: self.dispute(now),
             matching: self.comparison.matching(),
             compared_rounds: self.local.allows_identity.then_some(self.comparison.rounds()),
             allows_learners: self.local.allows_learners,
@@ -260,7 +273,7 @@ impl<H: Hooks> Agent<H> {
             return Some(next);
         }
         let (election, away) = &self.election;
-        if is_electing && let Some(next) = planner.seal(election.matching(), away) {
+        if is_electing && let Some(next) = planner.seal(election.matching(), &election.stuck, away) {
             return Some(next);
         }
         if self.local.allows_leases {

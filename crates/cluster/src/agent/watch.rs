@@ -1,7 +1,7 @@
 //! Watches what holds the cluster up: the nodes that keep garbage collection back, and a move without progress.
 
 use super::Agent;
-use crate::steps::fencing::{DOWN, RETURN_FACTOR, is_unwanted, pressure};
+use crate::steps::fencing::{Dispute, MISSING, RETURN_FACTOR, is_unwanted, pressure};
 use crate::steps::{Obstacle, Urgency};
 use crate::{Cluster, MovePhase, Pressure, Register, State, Status};
 use protocol::{Epoch, Hlc, Hooks, Micros, NodeId, NodeSet, Now};
@@ -11,8 +11,10 @@ use std::collections::BTreeMap;
 pub(super) struct Watch {
     /// Each with the time since which its node has had one.
     obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
-    /// When a participant was last down, or this node began to listen.
+    /// When a participant was last down or disputed, or this node began to listen.
     unsteady_at: Micros,
+    /// Whether a participant is disputed, and when that last changed or this node began to listen.
+    dispute: (bool, Micros),
     /// The lowest GC watermark that the nodes report, and when that last rose or this node had no quorum.
     collected: (Hlc, Micros),
     /// The epoch and schema version for which the next three were computed, which is slow.
@@ -43,7 +45,7 @@ fn obstacle_of(node: NodeId, status: Option<&Status>, cluster: &Cluster, schema:
     }
 }
 
-fn named(nodes: &NodeSet) -> String {
+pub(super) fn named(nodes: &NodeSet) -> String {
     let ids: Vec<String> = nodes.iter().map(|node| node.0.to_string()).collect();
     format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
 }
@@ -57,24 +59,36 @@ impl<H: Hooks> Agent<H> {
     pub(super) fn watch(&mut self, now: Now, statuses: &BTreeMap<NodeId, Status>) {
         let is_cut_off = !self.watch.obstacles.is_empty() && self.missing_from_quorum(statuses).is_some();
         let cluster = &*self.cluster;
-        let watch = &mut self.watch;
         let listening_since = self.peers.listening_since();
-        let before = std::mem::take(&mut watch.obstacles);
+        let before = std::mem::take(&mut self.watch.obstacles);
         for (node, _) in cluster.metadata.nodes() {
-            let Some(obstacle) = obstacle_of(node, statuses.get(&node), cluster, self.schema.version) else { continue };
-            // A node that crashes at every start alternates between obstacles. Catching up is progress, though.
-            let is_catching_up = |obstacle| obstacle == Obstacle::CatchingUp;
+            let Some(mut obstacle) = obstacle_of(node, statuses.get(&node), cluster, self.schema.version) else {
+                continue;
+            };
+            if self.reach.cut_off.contains(node) {
+                obstacle = Obstacle::CutOff;
+            }
+            // A node that crashes at every start alternates between obstacles. Catching up is progress, though, and a node
+            // that a peer reaches is not down.
+            let class = |obstacle| (obstacle == Obstacle::CatchingUp, obstacle == Obstacle::CutOff);
             let since = match before.get(&node) {
-                Some((known, since)) if is_catching_up(*known) == is_catching_up(obstacle) => *since,
-                _ if obstacle == Obstacle::Silent => now.mono - self.peers.silence(node, now.mono),
+                Some((known, since)) if class(*known) == class(obstacle) => *since,
+                _ if obstacle == Obstacle::Silent => now.mono - self.silence(node, now.mono),
+                _ if obstacle == Obstacle::CutOff => now.mono - self.peers.silence(node, now.mono),
                 _ => now.mono,
             };
-            watch.obstacles.insert(node, (obstacle, since.max(listening_since)));
-            if DOWN.contains(&obstacle) && cluster.participants().contains(node) {
-                watch.unsteady_at = now.mono;
+            self.watch.obstacles.insert(node, (obstacle, since.max(listening_since)));
+            if MISSING.contains(&obstacle) && cluster.participants().contains(node) {
+                self.watch.unsteady_at = now.mono;
             }
         }
-        watch.unsteady_at = watch.unsteady_at.max(listening_since);
+        let watch = &mut self.watch;
+        let is_disputed = !self.reach.disputed.is_empty() && self.reach.disputed.count_in(&cluster.participants()) > 0;
+        if is_disputed != watch.dispute.0 || is_cut_off {
+            watch.dispute = (is_disputed, now.mono);
+        }
+        watch.dispute.1 = watch.dispute.1.max(listening_since);
+        watch.unsteady_at = if is_disputed { now.mono } else { watch.unsteady_at.max(listening_since) };
         let unfenced = statuses.iter().filter(|(node, _)| !cluster.metadata.map.fenced.contains(**node));
         let collected = unfenced.filter_map(|(_, status)| status.stores.gc_before).min().unwrap_or_default();
         // A node that was cut off hears its peers again one by one, and must not take the last ones for absent.
@@ -115,6 +129,13 @@ impl<H: Hooks> Agent<H> {
         let down_after = self.peers.timeout();
         let is_collection_stalled = now.mono >= self.watch.collected.1 + down_after.max(Micros(fence_after.0 / 4));
         Urgency { fence_after, down_after, is_move_stalled, is_collection_stalled }
+    }
+
+    /// `None` while the nodes do not report their links.
+    pub(super) fn dispute(&self, now: Now) -> Option<Dispute> {
+        let (is_open, since) = self.watch.dispute;
+        let dispute = Dispute { nodes: self.reach.disputed.clone(), is_open, lasted: now.mono - since };
+        self.local.shares_links.then_some(dispute)
     }
 
     /// See [`crate::steps::Planner::is_steady`].
@@ -173,7 +194,7 @@ impl<H: Hooks> Agent<H> {
         if let Some((node, obstacle, lasted)) = self.first_obstacle(now, &awaited) {
             let reason = format!("node {}, which {}", node.0, obstacle.describe());
             return match self.time_to_fence(now, statuses, node, lasted) {
-                Some(time) if obstacle != Obstacle::CatchingUp => {
+                Some(time) if !matches!(obstacle, Obstacle::CatchingUp | Obstacle::CutOff) => {
                     format!("{reason}; unless it recovers, the others stop waiting and fence it in {}", about(time))
                 }
                 _ => reason,

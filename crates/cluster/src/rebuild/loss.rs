@@ -3,6 +3,7 @@
 //! A cluster also has shards with one replica that no keyspace uses, so only the schema tells whether rows are lost. It
 //! is read at the start, to warn early, and again at the end, when its replicas have caught up.
 
+use crate::abandon::shares_of_keyspaces;
 use crate::layout::metadata_range;
 use coordinator::{Copied, Rebuild, Transfer};
 use cql_txn::{CqlSemantics, Schema};
@@ -134,17 +135,7 @@ fn decode(stored: Copied) -> Option<Schema> {
     Schema::decode(&entries.first()?.1).ok()
 }
 
-/// The keyspaces that have tables and use one of the `lost` shards.
 fn lost_keyspaces(schema: &Schema, lost: &[Range]) -> Option<Loss> {
-    let mut keyspaces = Vec::new();
-    for keyspace in schema.keyspaces.values().filter(|keyspace| !keyspace.tables.is_empty()) {
-        let ranges = lost.iter().filter(|range| range.group == keyspace.replication.group());
-        let width = |range: &Range| u128::from(range.end.0.abs_diff(range.start.map_or(i64::MIN, |start| start.0)));
-        let tokens: u128 = ranges.map(width).sum();
-        if tokens > 0 {
-            let percent = (tokens * 100 + (1 << 63)) >> 64;
-            keyspaces.push((keyspace.name.clone(), percent.clamp(1, 100) as u8));
-        }
-    }
+    let keyspaces = shares_of_keyspaces(schema, lost);
     (!keyspaces.is_empty()).then_some(Loss::Keyspaces(keyspaces))
 }

@@ -91,10 +91,10 @@ fn mark(shard: &mut Shard, nodes: &NodeSet) {
 }
 
 /// `set` with `nodes` fenced. A smaller electorate keeps the fast path open.
-fn without(set: &Replicas, nodes: &NodeSet) -> Replicas {
+pub(crate) fn without(set: &Replicas, nodes: &NodeSet) -> Replicas {
     let electorate = electorate_among(set, &set.electorate, &set.voters().without(nodes));
     let absent = set.absent.without(nodes).without(&electorate);
-    Replicas { nodes: set.nodes.clone(), electorate, fenced: set.fenced.union(nodes), absent }
+    Replicas { nodes: set.nodes.clone(), electorate, fenced: set.fenced.union(nodes), absent, is_slow: set.is_slow }
 }
 
 /// The `wanted` nodes that are `present`, and as many of the other present ones as a quorum of `set` needs.

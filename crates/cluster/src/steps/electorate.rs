@@ -15,16 +15,26 @@
 //! Until then no replica casts a fast-path vote in the shard. The last step also raises the [`FastFloor`]. Replicas that
 //! have resolved a time, or enforce a schema, may be enough for one electorate and too few for the next.
 //!
+//! The steps hold key by key. A key whose transaction waits for an unavailable shard is left out of the comparison. It stays
+//! behind as a [`StuckKey`], and takes the steps later.
+//!
+//! If the nodes disagree on who is down, no electorate suits them all. A node that reaches a majority, but too few
+//! replicas for the feed, then makes the replicas *slow*: they cast no fast-path vote, and any majority is enough. No
+//! further outage needs another placement, so the last one that a shard may get is slow too.
+//!
 //! The absent replicas return to the electorate like any other change of it, once the cluster is stable.
 
-use super::fencing::{DOWN, FAILED, Obstacles, Urgency, having};
+use super::fencing::{DOWN, FAILED, MISSING, Obstacles, Urgency, having};
 use super::{Planner, bypass, cancel_move, following};
 use crate::{Cluster, Metadata};
-use protocol::{FastFloor, Hooks, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Sealing, Shard, invariant};
-use std::collections::BTreeSet;
+use protocol::{FastFloor, Hooks, Key, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Sealing, Shard, StuckKey};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// No electorate shrinks in a shard with this many placements. They add up only while one node or another is always down.
 const PLACEMENTS_MAX: usize = 16;
+
+/// The most stuck keys of all placements together. Beyond that, their shards wait as a whole.
+const STUCK_MAX: usize = 32_768;
 
 impl Cluster {
     /// The nodes that some electorate does without, because they were down.
@@ -46,7 +56,7 @@ pub(crate) fn away(obstacles: &Obstacles, urgency: Urgency) -> NodeSet {
 /// Whether the replicas other than `away` can seal or drain the earlier placements of `shard`.
 pub(crate) fn can_seal(shard: &Shard, away: &NodeSet) -> bool {
     let mut sets = shard.placements.iter().flat_map(Placement::deciding_sets);
-    shard.is_electing() && sets.all(|set| set.has_quorum_without(away))
+    (shard.is_electing() || shard.has_stuck_keys()) && sets.all(|set| set.has_quorum_without(away))
 }
 
 /// `set` with exactly its voters among `down` absent.
@@ -55,62 +65,109 @@ fn without(set: &Replicas, down: &NodeSet) -> Replicas {
     // The replicas that have returned may be no electors by the user's choice, so they only replace others.
     let returning = if down.count_in(&set.electorate) > 0 { set.absent.clone() } else { NodeSet::new() };
     let electorate = bypass::electorate_among(set, &set.electorate.union(&returning), &present);
-    Replicas { electorate, absent: set.voters().without(&present), ..set.clone() }
+    Replicas { electorate, absent: set.voters().without(&present), is_slow: false, ..set.clone() }
+}
+
+/// Takes `placement` to its next stage, except at the `stuck` keys.
+fn advance(placement: &mut Placement, stuck: &[Key]) {
+    let mut stages: BTreeMap<_, _> = placement.stuck.iter().map(|key| (key.name(), key.sealing.next())).collect();
+    stages.extend(stuck.iter().map(|key| (StuckKey::name_of(key), placement.sealing_at(key))));
+    placement.sealing = placement.sealing.next();
+    stages.retain(|_, sealing| *sealing != placement.sealing);
+    placement.stuck = stages.into_iter().map(|((table, token), sealing)| StuckKey { table, token, sealing }).collect();
 }
 
 impl<H: Hooks> Planner<'_, H> {
-    /// Chooses new electorates in the shards that have a newly absent replica, and would gain by it.
-    pub(super) fn shrink(&self) -> Option<Metadata> {
-        // If garbage collection goes on, only this node misses the replicas.
-        if !self.adapts || !self.urgency.is_collection_stalled || !self.cluster.bypassed().is_empty() {
+    /// Gives new electorates to the shards that need them because replicas are down or cut off.
+    pub(super) fn adapt(&self) -> Option<Metadata> {
+        if !self.adapts || self.obstacles.is_empty() || !self.cluster.bypassed().is_empty() {
             return None;
         }
-        // The nodes of a region fall silent moments apart, and one step takes them all.
-        let overdue = having(&self.obstacles, &DOWN, self.urgency.absent_after());
-        let down = having(&self.obstacles, &DOWN, self.urgency.down_after).union(&overdue);
-        let may_shrink = |shard: &Shard| {
-            shard.placements.iter().all(|placement| placement.current.has_quorum_without(&down))
-                && shard.placements.len() < PLACEMENTS_MAX
-                && !shard.is_closed
-                && !self.cluster.topology.is_blocked(shard)
-        };
-        // The fast path alone is not worth the rows that a move has streamed. Nor is it worth the risk that a transaction
-        // waits for an unavailable shard, which would keep the earlier placement open and the fast path closed.
-        let in_use = self.cluster.topology.shards().iter().filter(|shard| !shard.is_closed);
-        let wants_fast_path = !overdue.is_empty() && self.metadata().moving.is_none() && !self.lacks_quorum_in(in_use);
-        let gains = |set: &Replicas| {
-            let is_new = |nodes: &NodeSet| nodes.without(&set.absent).iter().any(|node| set.has_voter(node));
-            if set.outvotes_recovery(&set.voters().without(&down)) {
-                // At one site a further round is cheap.
-                return overdue.count_in(&set.electorate.without(&set.fenced)) > 0
-                    && wants_fast_path
-                    && self.cluster.spans_data_centres(&set.nodes);
-            }
-            // The feed stands still. That is the fault of the last change, if a replica has returned since.
-            is_new(if set.absent.without(&down).is_empty() { &overdue } else { &down })
-        };
-        let shrinks = |shard: &Shard| gains(&shard.latest().current) && may_shrink(shard);
-        if down.is_empty() || !self.cluster.topology.shards().iter().any(shrinks) {
+        let adapted = |shard: &Shard| self.shrunk(shard).or_else(|| self.slowed(shard)).filter(|_| !shard.is_closed);
+        if self.cluster.topology.shards().iter().all(|shard| adapted(shard).is_none()) {
             return None;
         }
         let mut next = self.metadata().clone();
         cancel_move(&mut next);
         let since = following(&next);
-        for shard in next.map.shards.iter_mut().filter(|shard| shrinks(shard)) {
-            shard.placements.push(Placement::new(since, without(&shard.latest().current, &down)));
+        for shard in &mut next.map.shards {
+            shard.placements.extend(adapted(shard).map(|current| Placement::new(since, current)));
         }
         next.map.reshaped = since;
         Some(next)
     }
 
-    /// Seals or drains the earlier placements of the shards that are `finished` at the replicas other than `away`.
-    pub(crate) fn seal(&self, finished: Option<&BTreeSet<Range>>, away: &NodeSet) -> Option<Metadata> {
+    /// The replicas of `shard` with a new electorate, if it has a newly absent replica and would gain by that.
+    fn shrunk(&self, shard: &Shard) -> Option<Replicas> {
+        let set = &shard.latest().current;
+        // The nodes of a region fall silent moments apart, and one step takes them all.
+        let overdue = having(&self.obstacles, &DOWN, self.urgency.absent_after());
+        let down = having(&self.obstacles, &DOWN, self.urgency.down_after).union(&overdue);
+        let is_agreed = match &self.dispute {
+            Some(dispute) => !dispute.is_open && (!set.is_slow || dispute.lasted >= self.urgency.fence_after),
+            // Without stuck keys, a transaction that waits for an unavailable shard would keep the earlier placement open.
+            None => !self.cluster.topology.is_blocked(shard),
+        };
+        // If garbage collection goes on, only this node misses the replicas.
+        let may_shrink = is_agreed
+            && self.urgency.is_collection_stalled
+            && !down.is_empty()
+            && shard.placements.len() < PLACEMENTS_MAX
+            && shard.placements.iter().all(|placement| placement.current.has_quorum_without(&down));
+        if !may_shrink {
+            return None;
+        }
+        let gains = if set.outvotes_recovery(&set.voters().without(&down)) {
+            let in_use = self.cluster.topology.shards().iter().filter(|shard| !shard.is_closed);
+            let electors = if set.is_slow { set.voters() } else { set.electorate.without(&set.fenced) };
+            // The fast path alone is not worth the rows that a move has streamed. At one site a further round is cheap.
+            overdue.count_in(&electors) > 0
+                && self.metadata().moving.is_none()
+                && (set.is_slow || self.cluster.spans_data_centres(&set.nodes))
+                && (self.dispute.is_some() || !self.lacks_quorum_in(in_use))
+        } else {
+            // The feed stands still. That is the fault of the last change, if a replica has returned since.
+            let cause = if set.absent.without(&down).is_empty() { &overdue } else { &down };
+            cause.without(&set.absent).iter().any(|node| set.has_voter(node))
+        };
+        gains.then(|| without(set, &down))
+    }
+
+    /// The replicas of `shard` without a fast path, if this node needs that for the feed and no electorate may shrink.
+    fn slowed(&self, shard: &Shard) -> Option<Replicas> {
+        let dispute = self.dispute.as_ref()?;
+        let set = &shard.latest().current;
+        let missing = having(&self.obstacles, &MISSING, self.urgency.absent_after());
+        let is_disputed = dispute.is_open && dispute.lasted >= self.urgency.absent_after();
+        let is_needed = (is_disputed || shard.placements.len() >= PLACEMENTS_MAX)
+            && !set.outvotes_recovery(&set.voters().without(&missing))
+            && missing.without(&set.absent).iter().any(|node| set.has_voter(node))
+            && shard.placements.iter().all(|placement| placement.current.has_quorum_without(&missing));
+        is_needed.then(|| Replicas { is_slow: true, ..set.clone() })
+    }
+
+    /// Seals or drains the earlier placements of the shards that are `finished` at the replicas other than `away`. The
+    /// comparison has left the `stuck` keys out.
+    pub(crate) fn seal(
+        &self,
+        finished: Option<&BTreeSet<Range>>,
+        stuck: &BTreeMap<Range, Vec<Key>>,
+        away: &NodeSet,
+    ) -> Option<Metadata> {
+        let shards = self.cluster.topology.shards();
+        let stuck_in = |shard: &Shard| match stuck.get(&shard.range) {
+            Some(keys) if !self.hooks.mutant(Mutant::StuckKeySealed) => &keys[..],
+            _ => &[],
+        };
+        let fits =
+            shards.iter().map(|shard| stuck_in(shard).len() * shard.placements.len()).sum::<usize>() <= STUCK_MAX;
         let is_due = |shard: &Shard| {
             let is_sealed_early = self.hooks.mutant(Mutant::SealedBeforeApplied)
                 && shard.placements.iter().all(|placement| placement.sealing == Sealing::Open);
-            can_seal(shard, away) && (finished.is_some_and(|all| all.contains(&shard.range)) || is_sealed_early)
+            let is_finished = finished.is_some_and(|all| all.contains(&shard.range));
+            can_seal(shard, away) && ((is_finished && (fits || stuck_in(shard).is_empty())) || is_sealed_early)
         };
-        let due = self.cluster.topology.shards().iter().filter(|shard| is_due(shard));
+        let due = shards.iter().filter(|shard| is_due(shard));
         let present = due.flat_map(|shard| &shard.placements).fold(NodeSet::new(), |all, of| all.union(&of.voters()));
         // Any replicas that have resolved a time include one of these, which reports its vote floor.
         let highest = |node: NodeId| Some(self.status(node)?.stores.highest);
@@ -121,11 +178,14 @@ impl<H: Hooks> Planner<'_, H> {
         }
         let mut next = self.metadata().clone();
         for shard in next.map.shards.iter_mut().filter(|shard| is_due(shard)) {
+            let stuck = stuck_in(shard);
             let Some((_, earlier)) = shard.placements.split_last_mut() else { continue };
-            invariant!(!earlier.is_empty(), "an electorate changes only with a new placement");
             for placement in earlier {
-                placement.sealing = if placement.sealing == Sealing::Open { Sealing::Sealed } else { Sealing::Drained };
+                advance(placement, stuck);
             }
+        }
+        if next == *self.metadata() {
+            return None;
         }
         // The proposal fails if the schema is outdated.
         next.map.fast_floor =

@@ -15,15 +15,20 @@ pub(crate) const RETURN_FACTOR: u64 = 10;
 /// a placement, so replicas that are merely slow get enough time in the end.
 const ROUNDS_PER_PLACEMENT: usize = 10;
 
-/// The obstacles of a node that does not vote, and those of a node that makes no progress.
+/// The obstacles of a node that does not vote.
 pub(crate) const DOWN: [Obstacle; 2] = [Obstacle::Silent, Obstacle::Unable];
-pub(super) const FAILED: [Obstacle; 3] = [Obstacle::Silent, Obstacle::Unable, Obstacle::Outdated];
+/// The obstacles of a node whose votes this one does not get.
+pub(crate) const MISSING: [Obstacle; 3] = [Obstacle::Silent, Obstacle::Unable, Obstacle::CutOff];
+/// The obstacles of a node from which this one sees no progress.
+pub(super) const FAILED: [Obstacle; 4] = [Obstacle::Silent, Obstacle::Unable, Obstacle::CutOff, Obstacle::Outdated];
 
 /// Why a node holds garbage collection back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Obstacle {
-    /// The node sends no status.
+    /// Neither this node nor a peer reaches the node.
     Silent,
+    /// A peer reaches the node, but this one does not.
+    CutOff,
     /// See [`crate::Status::is_able`].
     Unable,
     /// The node has not adopted the current epoch, or it receives rows and has not stored the current schema.
@@ -37,11 +42,23 @@ impl Obstacle {
     pub(crate) fn describe(self) -> &'static str {
         match self {
             Self::Silent => "is down or unreachable",
+            Self::CutOff => "is up, but has no working link to this node",
             Self::Unable => "cannot vote (check its disk, its clock and its log)",
             Self::Outdated => "has not stored the current metadata",
             Self::CatchingUp => "is fetching transactions that it missed",
         }
     }
+}
+
+/// Whether the nodes that this one reaches agree with it on who is down. See `agent/reach.rs`.
+#[derive(Clone, Debug)]
+pub(crate) struct Dispute {
+    /// The nodes about which they differ.
+    pub(crate) nodes: NodeSet,
+    /// Whether those include a participant.
+    pub(crate) is_open: bool,
+    /// For how long `is_open` has been as it is.
+    pub(crate) lasted: Micros,
 }
 
 /// How long the cluster can wait for a node.
@@ -90,7 +107,7 @@ pub(crate) fn pressure(
 pub(crate) type Obstacles = BTreeMap<NodeId, (Obstacle, Micros)>;
 
 /// The nodes that have had one of these `kinds` of obstacle for at least `time`.
-pub(super) fn having(obstacles: &Obstacles, kinds: &[Obstacle], time: Micros) -> NodeSet {
+pub(crate) fn having(obstacles: &Obstacles, kinds: &[Obstacle], time: Micros) -> NodeSet {
     let found = obstacles.iter().filter(|(_, (obstacle, lasted))| kinds.contains(obstacle) && *lasted >= time);
     found.map(|(node, _)| *node).collect()
 }
@@ -121,9 +138,23 @@ impl<H: Hooks> Planner<'_, H> {
         let is_pressing = pressure >= Pressure::High || is_unwanted(self.metadata(), node);
         match obstacle {
             Obstacle::CatchingUp => pressure == Pressure::Critical || is_gone,
+            // Garbage collection goes on as long as any node reaches all replicas.
+            Obstacle::CutOff => {
+                let is_needed =
+                    lasted >= fence_after && pressure >= Pressure::High && self.urgency.is_collection_stalled;
+                (is_needed || is_gone) && self.speaks_for_majority()
+            }
             Obstacle::Unable | Obstacle::Outdated if self.hooks.mutant(Mutant::OnlySilenceFences) => false,
             _ => (lasted >= fence_after && is_pressing) || is_gone,
         }
+    }
+
+    /// Whether this node and those that it reaches are a majority that no fencing affects. Otherwise the two sides of a cut
+    /// would fence each other.
+    fn speaks_for_majority(&self) -> bool {
+        let awaited = self.cluster.participants().without(&self.cluster.bypassed());
+        let reached: NodeSet = awaited.iter().filter(|node| self.statuses.contains_key(node)).collect();
+        reached.contains(self.node) && 2 * reached.len() > self.metadata().nodes().count()
     }
 
     /// Whether a transaction may be unable to finish, because one of its shards has no quorum.
@@ -198,7 +229,7 @@ impl<H: Hooks> Planner<'_, H> {
     }
 
     /// Cancels a move that makes a shard unavailable, because its new replicas have no quorum and its old ones have.
-    pub(super) fn abandon(&self) -> Option<Metadata> {
+    pub(super) fn cancel_held_up(&self) -> Option<Metadata> {
         // Without learners the streaming happens in the joint placement, and a restart would throw it away.
         if !self.allows_learners || self.metadata().moving.is_none() || self.cluster.is_learning() {
             return None;
@@ -217,7 +248,9 @@ impl<H: Hooks> Planner<'_, H> {
     }
 
     pub(super) fn unfence(&self) -> Option<Metadata> {
-        let is_back = |node: &NodeId| self.status(*node).is_some() && !self.obstacles.contains_key(node);
+        let is_disputed = |node: NodeId| self.dispute.as_ref().is_some_and(|dispute| dispute.nodes.contains(node));
+        let is_back =
+            |node: &NodeId| self.status(*node).is_some() && !self.obstacles.contains_key(node) && !is_disputed(*node);
         let node = self.metadata().map.fenced.iter().find(is_back)?;
         if self.pressure() != Pressure::Low {
             return None;
@@ -250,6 +283,7 @@ mod tests {
             obstacles: BTreeMap<NodeId, (Obstacle, Micros)>,
         ) -> Self {
             Self {
+                node: NodeId(1),
                 cluster,
                 schema,
                 statuses,
@@ -261,6 +295,7 @@ mod tests {
                     is_move_stalled: false,
                     is_collection_stalled: true,
                 },
+                dispute: Some(Dispute { nodes: NodeSet::new(), is_open: false, lasted: Micros::from_secs(60) }),
                 matching: None,
                 compared_rounds: None,
                 allows_learners: true,

@@ -8,6 +8,11 @@ use protocol::ClusterVersion;
 use std::collections::BTreeMap;
 
 impl Ddl {
+    /// Whether the statement sets the table option `local_reads`.
+    pub fn sets_local_reads(&self) -> bool {
+        self.table_options().is_some_and(|options| options.contains_key(LOCAL_READS))
+    }
+
     /// The part of the statement that a node before cluster version 6 could not execute, if any.
     pub(super) fn v6_feature(&self) -> Option<&'static str> {
         if self.sets_strict() {
@@ -16,7 +21,7 @@ impl Ddl {
         if matches!(self, Self::CreateIndex { options, .. } if options.contains_key(crate::index::APPROXIMATE)) {
             return Some("the index option approximate");
         }
-        self.table_options()?.contains_key(LOCAL_READS).then_some("the table option local_reads")
+        self.sets_local_reads().then_some("the table option local_reads")
     }
 
     /// Whether the statement has `strict = true`.

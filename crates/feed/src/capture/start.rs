@@ -80,7 +80,7 @@ impl StartRead {
             Waiting::Attempt(time) | Waiting::Resolution(time) if *time > now => {}
             // The schema comes first, so that no group is blamed for an outage of the whole cluster.
             Waiting::Attempt(_) => {
-                self.waiting = Waiting::Registers(Box::new(probe(vec![context.schema_range()], Hlc(0), env)?))
+                self.waiting = Waiting::Registers(Box::new(probe(context.schema_scope(), Hlc(0), env)?))
             }
             Waiting::Registers(round) => {
                 let Some(merged) = round.advance(env).transpose()? else { return Ok(None) };
@@ -130,7 +130,7 @@ impl StartRead {
             if env.topology.shards_in(Range::whole(group)).next().is_none() {
                 return Ok(Some(hindered(group, [context.schema], NO_SHARDS, None)));
             }
-            match probe(vec![Range::whole(group)], Hlc(0), env) {
+            match probe((vec![Range::whole(group)], Vec::new()), Hlc(0), env) {
                 Ok(round) => rounds.insert(group, round),
                 Err(error) => return blame(group, [context.schema], error),
             };

@@ -84,6 +84,9 @@ async fn serve(backups: &Rc<Backups>, request: Request, supported: ClusterVersio
         Request::Pin(id) => pins.pin(backups, id, BTreeSet::new()).await.map(done),
         Request::PinWithout(id, omitted) => pins.pin(backups, id, omitted).await.map(done),
         Request::Probe(id, point) => pins.probe(backups, id, point).await.map(Reply::Probed),
+        Request::ProbeWithout(id, point, left_out) => {
+            pins.probe_without(backups, id, Some(point), Some(left_out)).await.map(Reply::Probed)
+        }
         Request::Version => Ok(Reply::Version(*backups.view.cluster_version.borrow() as u8)),
         Request::AllowsMissingReplicas => {
             Ok(Reply::AllowsMissingReplicas(backups.view.config.allows_missing_replicas()))

@@ -8,7 +8,7 @@ use backup::wire::{PAUSE_MAX, Probe};
 use command_store::PauseStep;
 use command_store::actor::{Pause, ProbeRecording, StartRecording, TakeRecording};
 use protocol::message::FetchEntries;
-use protocol::{Epoch, Hlc, Token};
+use protocol::{Hlc, Token, TxnId};
 use row_store::{JobRunner, Rows, RowsConfig, Snapshot};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,15 +89,26 @@ impl Pins {
     }
 
     pub(super) async fn probe(&self, backups: &Backups, id: BackupId, point: Option<Hlc>) -> Result<Probe, String> {
+        self.probe_without(backups, id, point, None).await
+    }
+
+    pub(super) async fn probe_without(
+        &self,
+        backups: &Backups,
+        id: BackupId,
+        point: Option<Hlc>,
+        left_out: Option<Vec<TxnId>>,
+    ) -> Result<Probe, String> {
         self.with(id, |pin| pin.files.as_ref().map(drop))?;
         let mut probe = Probe::default();
         // The stores work at the same time, because they may be paused.
-        for answer in Vec::from_iter(backups.rows.stores.iter().map(|store| store.send(ProbeRecording(id.0, point)))) {
+        let stores = backups.rows.stores.iter();
+        for answer in Vec::from_iter(stores.map(|store| store.send(ProbeRecording(id.0, point, left_out.clone())))) {
             let (writes, cut) = answer.await.map_err(|_| STOPPING)?.ok_or(ABANDONED)?;
-            probe.epoch = if probe.writes.is_empty() || probe.epoch == cut.epoch { cut.epoch } else { Epoch(0) };
-            probe.highest = probe.highest.max(cut.highest);
-            probe.unfinished += cut.unfinished;
-            probe.writes.push(writes);
+            probe.add(cut.epoch, cut.highest, cut.unfinished, writes);
+            if let Some(by_id) = cut.by_id {
+                probe.by_id.get_or_insert_default().extend(by_id);
+            }
         }
         step_stores(backups, id, PauseStep::Check).await.map(|()| probe)
     }

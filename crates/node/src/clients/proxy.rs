@@ -300,7 +300,9 @@ impl Backend for NodeProxy {
     }
 
     fn recent_moment(&self, wanted: &snapshot::Wanted, within: protocol::Micros) -> Option<snapshot::Recent> {
-        crate::lock::lock(&self.view.moments).find(self.view.time.now(), wanted, within, &protocol::NoHooks)
+        let cluster = self.view.cluster.load();
+        let now = self.view.time.now();
+        crate::lock::lock(&self.view.moments).find(now, (wanted, within), cluster.topology.blames(), &protocol::NoHooks)
     }
 
     fn release_snapshot(&self, id: SnapshotId) {
@@ -356,7 +358,7 @@ impl Backend for NodeProxy {
     fn can_fence(&self, group: u8) -> bool {
         let topology = &self.view.cluster.load().topology;
         let up = topology.voters().iter().filter(|node| self.view.presence.counts_on(*node)).collect();
-        feed::coverage::suffices_in(topology, group, &up, &protocol::NoHooks)
+        feed::coverage::suffices_in(topology, group, feed::coverage::Keys::NONE, &up, &protocol::NoHooks)
     }
 
     fn may_quorum_lack_schema(&self, group: u8, version: u64, answer: Box<dyn FnOnce(bool)>) {

@@ -111,6 +111,8 @@ conditions! {
     JournalNearlyFull = "journal_nearly_full", Degraded;
     /// A transaction that is over 10 s old [waits for another](operations.md#blocked-transactions).
     TransactionBlocked = "transaction_blocked", Degraded;
+    /// A transaction holds up some partitions, because [another of its keyspaces has no majority](regions.md#a-keyspace-without-a-majority).
+    TransactionStuck = "transaction_stuck", Degraded;
     /// A move has made no progress for 44 s.
     MoveStalled = "move_stalled", Degraded;
     /// A [change of mode](quorum.md#changing-the-mode) has converted no range for 32 s. The detail says what it waits

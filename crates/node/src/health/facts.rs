@@ -87,6 +87,8 @@ pub struct Facts {
     pub journal_max_bytes: u64,
     /// The age of the oldest transaction that waits for a dependency.
     pub oldest_blocked: Micros,
+    /// The oldest transaction that waits for a shard without a quorum, and what ends that.
+    pub stuck: Option<String>,
     /// If data has to move, the time since the last progress.
     pub move_idle: Micros,
     /// What that move waits for.

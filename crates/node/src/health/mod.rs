@@ -26,6 +26,8 @@ pub(crate) struct Health {
     fatal: RefCell<Option<String>>,
     pub(crate) move_progress: RefCell<MoveProgress>,
     pub(crate) view_builds: RefCell<view_builds::ViewBuilds>,
+    /// See [`verdict::Facts::stuck`].
+    pub(crate) stuck: RefCell<Option<String>>,
     pub(crate) peer_refusals: PeerRefusals,
     pub(crate) capture: RefCell<Option<capture::CaptureRecord>>,
 }

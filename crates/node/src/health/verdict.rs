@@ -261,6 +261,9 @@ impl Verdict {
             );
             self.report(Condition::TransactionBlocked, Some(facts.node), detail);
         }
+        if let Some(detail) = &facts.stuck {
+            self.report(Condition::TransactionStuck, None, detail.clone());
+        }
         // Each step of a healthy move waits for the GC watermark once.
         if facts.move_idle > facts.gc_lag + stall_after(facts) {
             let idle = seconds(facts.move_idle);
@@ -412,6 +415,7 @@ mod tests {
             Condition::GcStalled => facts.gc_age = Micros::from_secs(33),
             Condition::JournalNearlyFull => facts.journal_bytes = 900,
             Condition::TransactionBlocked => facts.oldest_blocked = Micros::from_secs(11),
+            Condition::TransactionStuck => facts.stuck = why,
             Condition::MoveStalled => facts.move_idle = Micros::from_secs(45),
             Condition::ModeChangeStalled => facts.mode_change = Some((Micros::from_secs(33), "state".to_owned())),
             Condition::WritesHeld => facts.fenced_tables = vec![("k.t".to_owned(), Micros::from_secs(6))],

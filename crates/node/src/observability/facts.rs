@@ -31,6 +31,7 @@ pub(crate) fn facts(sources: &Sources) -> Facts {
         clock_objection: sources.time.objection(),
         clock_warning: sources.time.warning(),
         lag: health.lag_reason(),
+        stuck: health.stuck.borrow().clone(),
         writes_failed: writes.fold(WriteOutcomes::default(), WriteOutcomes::join).failing_at().map(|at| now.mono - at),
         is_disk_full: !sources.rows.has_space(0),
         full_tables: sources.quorum.row_limit.full_tables(&sources.schema.current()),

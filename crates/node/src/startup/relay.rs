@@ -41,7 +41,8 @@ fn node_operation(request: &[u8], caller: &Caller) -> Option<String> {
         cluster::Request::Change(change) => Some(change_text(&change)),
         _ if caller.is_operator => None,
         cluster::Request::Check(change) => Some(change_text(&change)),
-        cluster::Request::List | cluster::Request::Explain => Some("node list".to_owned()),
+        cluster::Request::Preview(nodes) => Some(change_text(&Change::Abandon(nodes, Vec::new()))),
+        cluster::Request::List | cluster::Request::Explain | cluster::Request::Stuck => Some("node list".to_owned()),
     }
 }
 
@@ -54,6 +55,9 @@ fn change_text(change: &Change) -> String {
         Change::Remove(node) => format!("node remove {}", node.0),
         Change::Keep(node) | Change::Withdraw(node) => format!("node cancel {}", node.0),
         Change::Fence(nodes) => nodes.iter().fold("node fence".to_owned(), |text, node| format!("{text} {}", node.0)),
+        Change::Abandon(nodes, _) => {
+            nodes.iter().fold("node abandon".to_owned(), |text, node| format!("{text} {}", node.0))
+        }
         Change::Identify(_) => "give the cluster its identity".to_owned(),
         Change::Judge(_) => "blame replicas".to_owned(),
         Change::TrimFeed(_) => "trim the feed".to_owned(),

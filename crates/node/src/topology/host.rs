@@ -12,9 +12,12 @@ use crate::schema::board::SchemaBoard;
 use crate::storage::log::NodeLog;
 use crate::workers::{Clients, Worker};
 use cluster::{Change, Cluster, Effect, Input, Job, JournalSpace, JournalUsage, Local, Member, Proposal, State};
+use command_store::actor::FindStuck;
+use coordinator::CoordinatorInput;
 use coordinator::actor::{Output, Submission, Submitted};
 use protocol::{ClientOutcome, ClusterVersion, Epoch, NodeId, StoreReport, Tell, TxnKind};
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,6 +35,9 @@ const REMOVAL_PERIOD: Duration = Duration::from_secs(2);
 
 /// The shortest interval between two log lines about what a move waits for.
 const WAIT_LOG_PERIOD: Duration = Duration::from_secs(5);
+
+/// The interval between two searches for transactions that wait for a shard without a quorum.
+const STUCK_PERIOD: Duration = Duration::from_millis(500);
 
 /// The parts of the node that the agent acts on.
 pub(crate) struct Host {
@@ -62,6 +68,7 @@ impl Host {
         let mut awaited = None;
         let mut reported_work = 0;
         let mut asked_at = Instant::now();
+        let mut searched_at = Instant::now();
         while let Some(stores) = self.rows.report().await {
             self.topology.give(Input::Local(self.local(stores)));
             let work = self.rows.rows.erased_steps() + self.quorum.merged_pages();
@@ -77,6 +84,11 @@ impl Host {
                 self.dialler.follow(&self.view.cluster.load(), &members);
                 hardened = Some(members);
             }
+            if searched_at.elapsed() >= STUCK_PERIOD {
+                searched_at = Instant::now();
+                let stuck = self.find_stuck().await;
+                self.health.stuck.replace(stuck);
+            }
             if asked_at.elapsed() >= WAIT_LOG_PERIOD {
                 asked_at = Instant::now();
                 let before = std::mem::replace(&mut awaited, self.topology.waits_for());
@@ -88,6 +100,21 @@ impl Host {
             }
             let _ = timeout(REPORT_PERIOD, self.report_due.notified()).await;
         }
+    }
+
+    /// Names the oldest transaction that keeps an available key waiting for an unavailable shard.
+    async fn find_stuck(&self) -> Option<String> {
+        let outage = self.topology.outage()?;
+        let mut stuck = BTreeMap::new();
+        for store in &self.rows.stores {
+            stuck.extend(store.send(FindStuck(outage.down.clone())).await.ok()?);
+        }
+        let (id, key) = stuck.first_key_value()?;
+        let schema = self.schema.current();
+        let table = schema.tables().find(|(_, table)| table.id == key.table);
+        let table = table.map(|(keyspace, table)| format!(" on table {}.{}", keyspace.name, table.name));
+        let others = if stuck.len() > 1 { format!(", the oldest of {},", stuck.len()) } else { String::new() };
+        Some(format!("transaction {id}{}{others} cannot finish: it waits for {outage}", table.unwrap_or_default()))
     }
 
     /// Stops the node if it was removed while it was cut off. It would go on to serve quorum tables at ONE.
@@ -143,6 +170,7 @@ impl Host {
             compares_rows: version >= ClusterVersion::V4,
             allows_identity: version >= ClusterVersion::V5,
             allows_leases: version >= ClusterVersion::V6,
+            shares_links: version >= ClusterVersion::V7,
             rebuilt: admission.rebuilds(view.node).remove(&view.node),
             awaited_sync: stats.filter(|stats| stats.pending_bytes > 0).map(|stats| stats.sync_count),
             is_able: admission.is_admitted() && usage.space != JournalSpace::Exhausted && !self.worker.is_stopping(),
@@ -165,6 +193,9 @@ impl Host {
         }
         if let Change::TrimFeed(_) = change {
             return Err("only the nodes raise the floor of the feed".to_owned());
+        }
+        if let Change::Abandon(nodes, _) = change {
+            return nodes.iter().try_for_each(|node| self.check(&Change::Remove(node)));
         }
         let view = &self.view;
         if let Change::Remove(node)
@@ -217,6 +248,9 @@ impl Host {
                 self.report_due.notify_one();
             }
             Effect::Publish(schema) => self.schema.publish(schema),
+            Effect::SyncPoint(ranges) => {
+                self.worker.handle().coordinator.do_send(Tell(vec![CoordinatorInput::SyncPointFor(ranges)]));
+            }
             Effect::Propose(job, proposal) => self.propose(job, proposal),
             Effect::Ingest(job, outdated, entries) => drop(self.start(job, async move {
                 host.rows.outdate(outdated).await?;

@@ -17,7 +17,7 @@ pub(crate) use rows::RowMover;
 use crate::clock::Clock;
 use crate::peers::ClusterView;
 use arc_swap::ArcSwap;
-use cluster::{Agent, AwaitedDrops, Cluster, Input, Listing, Request, Status, Stored};
+use cluster::{Agent, AwaitedDrops, Change, Cluster, Input, Listing, Outage, Request, Status, Stored};
 use protocol::{ClusterVersion, GroupSet, Hlc, NoHooks, NodeClock, NodeId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -138,7 +138,7 @@ impl TopologyService {
     }
 
     /// Makes a change that this node has decided on.
-    pub(crate) async fn change(&self, change: cluster::Change) -> Result<(), String> {
+    pub(crate) async fn change(&self, change: Change) -> Result<(), String> {
         let (done, result) = tokio::sync::oneshot::channel();
         self.give(Input::Change(self.wait(Box::new(move |result| drop(done.send(result)))), change));
         result.await.unwrap_or_else(|_| Err("the node is stopping".to_owned()))
@@ -186,7 +186,15 @@ impl TopologyService {
     pub(crate) fn relay(self: &Rc<Self>, request: &[u8], is_operator: bool, answer: impl FnOnce(Vec<u8>) + 'static) {
         let request: Option<Request> = request.strip_prefix(&cluster::PREFIX).and_then(cluster::decode);
         if is_operator && request == Some(Request::Explain) {
-            return answer(cluster::encode(&[], &Ok::<_, String>(self.waits_for())));
+            return answer(cluster::encode(&[], &Ok::<_, String>(self.explanation())));
+        }
+        if is_operator && request == Some(Request::Stuck) {
+            return answer(cluster::encode(&[], &Ok::<_, String>(self.stuck())));
+        }
+        if is_operator && let (Some(Request::Preview(nodes)), Some(host)) = (&request, self.host()) {
+            let checked = host.check(&Change::Abandon(nodes.clone(), Vec::new()));
+            let loss = checked.and_then(|()| self.agent.borrow().abandonment(self.time.now(), nodes));
+            return answer(cluster::encode(&[], &loss));
         }
         let service = Rc::downgrade(self);
         let reply = move |result: Result<(), String>| {
@@ -226,6 +234,25 @@ impl TopologyService {
     /// What a change of the members or of the replicas waits for.
     pub(crate) fn waits_for(&self) -> Option<String> {
         self.agent.borrow().waits_for(self.time.now())
+    }
+
+    /// Like [`Self::waits_for`], with the transaction that cannot finish if this node has one.
+    fn explanation(&self) -> Option<String> {
+        let awaited = self.waits_for()?;
+        let cause = self.stuck().or_else(|| Some(format!("the cluster also waits for {}", self.outage()?)));
+        Some(match cause {
+            Some(cause) => format!("{awaited}; {cause}"),
+            None => awaited,
+        })
+    }
+
+    fn stuck(&self) -> Option<String> {
+        self.host()?.health.stuck.borrow().clone()
+    }
+
+    /// See [`Agent::outage`].
+    pub(crate) fn outage(&self) -> Option<Outage> {
+        self.agent.borrow().outage(self.time.now())
     }
 
     /// The statuses of the members that are up, including this node.

@@ -11,6 +11,7 @@ use crate::semantics::{Execution, Semantics};
 use crate::timestamp::{Timestamp, TxnId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What a store keeps of a split bundle. In a delta, it is what the store adds.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -37,6 +38,17 @@ impl Parts {
         self.applied.extend_from_slice(&other.applied);
         self.applied.sort_unstable();
         self.applied.dedup();
+    }
+
+    /// What two replicas or stores have together.
+    pub fn joined(one: Option<Arc<Self>>, other: Option<Arc<Self>>) -> Option<Arc<Self>> {
+        match (one, other) {
+            (Some(mut one), Some(other)) => {
+                Arc::make_mut(&mut one).merge(&other);
+                Some(one)
+            }
+            (one, other) => one.or(other),
+        }
     }
 }
 

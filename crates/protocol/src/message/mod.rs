@@ -54,7 +54,7 @@ pub use snapshot::{
     UseSnapshot,
 };
 pub use split::{Split, SplitRead};
-pub use sync_point::{Close, Closed, Forget, Missed, PERIOD, Period, Recount, Recounted, Settle, Settled};
+pub use sync_point::{Close, Closed, Except, Forget, Missed, PERIOD, Period, Recount, Recounted, Settle, Settled};
 pub use traced::{TraceEvent, TraceSession};
 
 use crate::route::Scope;

@@ -45,6 +45,9 @@ pub struct RecoverOk {
     pub coordinator_rejects: Deps,
     /// The outcome, if applied here.
     pub outcome: Option<Arc<Outcome>>,
+    /// What the replica has stored of a split bundle, if one of its shards was abandoned. It is not encoded if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parts: Option<Arc<crate::bundle::Parts>>,
 }
 
 numbered! {

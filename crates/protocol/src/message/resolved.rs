@@ -17,7 +17,7 @@ pub struct ReadResolved {
     pub fetch: FetchEntries,
     /// Where the page ends at the latest (exclusive).
     pub until: EntryPosition,
-    /// The tables whose changes are wanted, sorted; empty for all.
+    /// The tables whose changes are wanted, and for which the reply holds. Sorted; empty for all.
     pub tables: Vec<TableId>,
     /// The approximate size of a page of changes in bytes.
     pub bytes: u32,

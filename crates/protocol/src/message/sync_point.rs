@@ -10,7 +10,7 @@ use crate::paranoid;
 use crate::time::Micros;
 use crate::timestamp::Epoch;
 use crate::timestamp::{Hlc, TxnId};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// The length of the periods for which replicas compare checksums. It must be the same on all nodes.
 pub const PERIOD: Micros = Micros::from_secs(1);
@@ -39,6 +39,38 @@ pub struct Settle {
     pub ranges: Vec<Range>,
     /// A multiple of the length of a period.
     pub bound: Hlc,
+    /// It needs cluster version 7, and is not encoded if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub except: Option<Box<Except>>,
+}
+
+impl Settle {
+    /// Asks about all keys.
+    pub fn new(ranges: Vec<Range>, bound: Hlc) -> Self {
+        Self { ranges, bound, except: None }
+    }
+}
+
+/// Leaves some keys out of the summaries, and asks at which others a transaction is unfinished.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Except {
+    /// The keys that are left out, sorted and unique.
+    pub keys: Vec<Key>,
+    /// [`Settled::open`] is about the transactions of the generations before this one.
+    pub before: Epoch,
+}
+
+impl Except {
+    /// Cuts `keys` to what one message may carry: 4,096 keys, and 256 KiB of them.
+    pub fn limit(keys: &mut Vec<Key>) {
+        let mut bytes = 0;
+        let fits = |key: &&Key| {
+            bytes += key.partition.len();
+            bytes <= 256 << 10
+        };
+        let count = keys.iter().take(4096).take_while(fits).count();
+        keys.truncate(count);
+    }
 }
 
 /// One replica's summary of the transactions whose ids fall in one period.
@@ -82,15 +114,32 @@ impl Period {
 }
 
 /// Reply to [`Settle`]. Sent after fsync.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct Settled {
     /// The replica's GC watermark, exclusive.
     pub gc_before: Hlc,
     /// The non-empty periods above the watermark, ascending.
     pub periods: Vec<Period>,
     /// The ranges that have a higher watermark, because they belonged to another replica set. Not encoded if empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub ahead: Vec<(Range, Hlc)>,
+    /// The keys that [`Except`] asks for, as far as they fit. Not encoded if empty.
+    #[serde(default)]
+    pub open: Vec<Key>,
+}
+
+impl Serialize for Settled {
+    /// The fields are encoded by their position, so only the empty ones at the end can be left out.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { gc_before, periods, ahead, open } = self;
+        if !open.is_empty() {
+            (gc_before, periods, ahead, open).serialize(serializer)
+        } else if !ahead.is_empty() {
+            (gc_before, periods, ahead).serialize(serializer)
+        } else {
+            (gc_before, periods).serialize(serializer)
+        }
+    }
 }
 
 impl Settled {
@@ -112,7 +161,9 @@ impl Settled {
         let mut ahead = [self.ahead, other.ahead].concat();
         ahead.sort_unstable();
         ahead.dedup();
-        Self { gc_before: self.gc_before.max(other.gc_before), periods: joined, ahead }
+        let mut open = [self.open, other.open].concat();
+        Except::limit(&mut open);
+        Self { gc_before: self.gc_before.max(other.gc_before), periods: joined, ahead, open }
     }
 
     /// The summary at a [`Period::key`], which is empty if the reply has none.

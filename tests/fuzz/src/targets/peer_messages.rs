@@ -332,6 +332,7 @@ fn replies(at: Timestamp) -> Vec<ReplyVerb> {
             wait: deps(),
             no_wait: vec![id(8)],
             coordinator_rejects: Deps::NONE,
+            parts: None,
             outcome: Some(outcome()),
         }),
         ReplyVerb::RecoverNack(RecoverNack { refusal: RecoverRefusal::Rejected, promised: ballot() }),

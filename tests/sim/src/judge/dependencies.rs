@@ -15,20 +15,26 @@ struct AtKey<'g> {
 }
 
 pub(super) fn check(options: &Options, ghost: &mut Ghost) {
-    let mut keys: BTreeMap<&Key, AtKey<'_>> = BTreeMap::new();
+    // A key begins a new history once its shard is abandoned.
+    let mut keys: BTreeMap<(&Key, bool), AtKey<'_>> = BTreeMap::new();
     for (id, txn) in &ghost.txns {
         let Some(Decision::Commit(at)) = txn.decided else { continue };
         for key in txn.route.iter().flat_map(|route| route.keys()) {
-            keys.entry(key).or_default().committed.push((*id, at));
+            keys.entry((key, ghost.is_abandoned(*id, key))).or_default().committed.push((*id, at));
         }
         for (key, set) in txn.stable.values().flat_map(|deps| deps.sets()) {
-            let (_, sets) = keys.entry(key).or_default().stable.entry(*id).or_insert((at, Vec::new()));
+            let (_, sets) = keys
+                .entry((key, ghost.is_abandoned(*id, key)))
+                .or_default()
+                .stable
+                .entry(*id)
+                .or_insert((at, Vec::new()));
             if !sets.contains(&set) {
                 sets.push(set);
             }
         }
     }
-    let verdict = keys.iter().find_map(|(key, at_key)| {
+    let verdict = keys.iter().find_map(|((key, _), at_key)| {
         let watermarks = ghost.gc_watermarks.iter().filter(|(range, _)| range.contains(key.routing));
         let (id, other) = at_key.first_gap(&watermarks.map(|(_, bound)| *bound).collect(), options.is_elided)?;
         Some(format!("{other} executes before {id} on key {key:?} and is not among its dependencies"))

@@ -12,7 +12,7 @@ use crate::options::{Language, TICK};
 use crate::reshape::Founding;
 use cluster::{Agent, Effect, Gate, Input, Job, Local, Pressure, Register, Stored};
 use command_store::StoreInput;
-use coordinator::CatchUpStatus;
+use coordinator::{CatchUpStatus, CoordinatorInput};
 use cql_txn::Schema;
 use protocol::message::Message;
 use protocol::{Bytes, Epoch, Key, Micros, NodeId, SOLE_ENTRY, StoreId, StoreReport};
@@ -178,6 +178,7 @@ impl World<'_> {
                 compares_rows,
                 allows_identity: compares_rows,
                 allows_leases: compares_rows,
+                shares_links: compares_rows,
                 rebuilt,
                 awaited_sync: state.is_syncing.then_some(state.synced as u64),
                 is_able: true,
@@ -192,6 +193,7 @@ impl World<'_> {
                 host.heard_at.insert(*from, self.time);
                 None
             }
+            Some(Input::Message(_, cluster::Message::Links(_))) => None,
             _ => Some(Input::Local(report())),
         };
         host.has_leases |= local.is_some() && compares_rows;
@@ -223,6 +225,7 @@ impl World<'_> {
                 self.host(node).published = schema;
                 self.follow_schema(node);
             }
+            Effect::SyncPoint(ranges) => self.give_coordinator(node, CoordinatorInput::SyncPointFor(ranges)),
             Effect::Propose(job, proposal) => {
                 self.check_proposal(node);
                 self.propose(node, job, proposal);

@@ -11,8 +11,8 @@ use backup::wire::Probe;
 use backup::{Barrier, BarrierStep, Coverage, Merge, Round, Rules};
 use command_store::PauseStep;
 use protocol::{
-    Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, Micros, Mutant, NodeId, NodeSet, Range, RowFormat,
-    StoreId, Timestamp, TxnId,
+    Bytes, ClusterVersion, Hlc, Key, MemoryPartition, Micros, Mutant, NodeId, NodeSet, Range, RowFormat, StoreId,
+    Timestamp, TxnId,
 };
 use row_store::{MemoryFiles, Rows};
 use std::collections::{BTreeMap, BTreeSet};
@@ -227,7 +227,7 @@ impl World<'_> {
             return;
         }
         let incarnation = state.incarnation;
-        let Some(round) = attempt.round else {
+        let Some(round) = attempt.round.clone() else {
             let rows =
                 Vec::from_iter(state.stores.iter().map(|store| (store.rows.rows.clone(), store.rows.files.clone())));
             attempt.pins.insert(node, Pin { incarnation, recorded: vec![Vec::new(); rows.len()], rows });
@@ -238,6 +238,7 @@ impl World<'_> {
             Round::Pause => (PauseStep::Begin(Micros(PAUSE_TICKS * TICK)), None),
             Round::Resume(point) => (PauseStep::Resume(point), Some(point)),
             Round::Probe(point) => (PauseStep::Check, point),
+            Round::ProbeWithout(..) => unreachable!("these backups omit no keyspace"),
         };
         if let Err(why) = self.step_pause(node, self.backups.attempts, step) {
             self.counters.add("backup leaves out a node", 1);
@@ -249,10 +250,7 @@ impl World<'_> {
         for (store, recorded) in state.stores.iter().zip(&mut pin.recorded) {
             let cut = store.machine.cut(point);
             recorded.retain(|(at, _)| at.hlc() < point);
-            probe.epoch = if probe.writes.is_empty() || probe.epoch == cut.epoch { cut.epoch } else { Epoch(0) };
-            probe.highest = probe.highest.max(cut.highest);
-            probe.unfinished += cut.unfinished;
-            probe.writes.push(recorded.len() as u64);
+            probe.add(cut.epoch, cut.highest, cut.unfinished, recorded.len() as u64);
         }
         attempt.probes.insert(node, probe);
     }
@@ -299,13 +297,13 @@ impl World<'_> {
                 if attempt.round == Some(Round::Pause) {
                     self.counters.add("backup point chosen", 1);
                 }
-                attempt.round = Some(round);
                 attempt.pins.retain(|node, _| nodes.contains(*node));
-                let wait = match (round, attempt.rounds) {
+                let wait = match (&round, attempt.rounds) {
                     (Round::Pause | Round::Resume(_), _) => 0,
-                    (Round::Probe(_), ..10) => 50,
-                    (Round::Probe(_), _) => 250,
+                    (_, ..10) => 50,
+                    _ => 250,
                 };
+                attempt.round = Some(round);
                 self.begin_round(attempt, &nodes, wait);
             }
         }

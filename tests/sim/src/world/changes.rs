@@ -5,6 +5,7 @@
 
 mod cells;
 mod ending;
+mod home;
 mod lost_disks;
 mod regions;
 #[cfg(test)]
@@ -51,6 +52,10 @@ enum Purpose {
 pub(super) struct Changes {
     /// A tape records no decision of the agents, so they draw from no stream that a replay leaves out.
     pub(super) rng: Rng,
+    /// For the cuts, the keyspace `home` and the blames at the end of a run with regions.
+    outage_rng: Rng,
+    /// The replication group of `home`, which has its replicas in one region.
+    home: Option<u8>,
     pub(super) network: Network,
     /// A node that has caught up compares itself with its peers in one of this many rounds of sync points.
     pub(super) survey_rounds: u64,
@@ -66,7 +71,7 @@ pub(super) struct Changes {
     acknowledged: Option<Arc<Schema>>,
     /// The newest version of the schema that a node has acknowledged at cluster version 6.
     pub(super) leased_version: u64,
-    /// The region that is kept away until further notice.
+    /// The nodes that are kept away until further notice, from all others or from those whose features are checked.
     pub(super) lost_region: NodeSet,
     /// The events of the nodes that are frozen until further notice.
     pub(super) parked: Vec<Event>,
@@ -78,6 +83,8 @@ impl Changes {
     pub(super) fn new(seed: u64, options: &Options) -> Self {
         Self {
             rng: stream(seed, 41),
+            outage_rng: stream(seed, 963),
+            home: None,
             network: Network::new(stream(seed, 43), options),
             survey_rounds: [1, 3, 3, 6, 6, 6, 12, 12][stream(seed, 80).index(8)],
             upgraded_at: draw_upgrades(&mut stream(seed, 81), options),

@@ -12,9 +12,11 @@ use crate::hooks::SimHooks;
 use crate::options::TICK;
 use ::feed::{Batch, Env, Error, Tail};
 use protocol::message::Reply;
-use protocol::{Bytes, ChangeKey, ChangeKind, ChangeLog, Hlc, Key, NodeId, Range, Shard, Timestamp, first_time_at};
+use protocol::{
+    Bytes, ChangeKey, ChangeKind, ChangeLog, Hlc, Key, NodeId, Range, Shard, TableId, Timestamp, first_time_at,
+};
 use snapshots::{SnapshotEvent, Snapshots};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The reads without progress after which the feed counts as stuck, once the faults are over.
@@ -60,6 +62,8 @@ pub(super) struct Consumer {
     lost: Vec<Range>,
     /// The changes that those had.
     lost_changes: Vec<Bytes>,
+    /// A table that the consumer does not read.
+    left_out: Option<TableId>,
     /// As in a node, their requests travel with those of the feed.
     snapshots: Snapshots,
 }
@@ -74,6 +78,7 @@ impl Consumer {
             reads: 0,
             lost: Vec::new(),
             lost_changes: Vec::new(),
+            left_out: None,
             snapshots: Snapshots::new(seed),
         }
     }
@@ -165,7 +170,7 @@ impl World<'_> {
     /// Starts to read up to the clock of `node`. There is no delay, so that transactions race with the read.
     pub(crate) fn read_feed(&mut self, node: NodeId) {
         let groups = std::iter::once(self.options.group()).chain(self.tables_group());
-        let scope = (groups.map(Range::whole).collect(), Vec::new());
+        let scope = (groups.map(Range::whole).collect(), self.tables_of_feed());
         let from = self.consumer.cursor;
         let bytes = [1, 200, 1 << 20][self.consumer.rng.index(3)];
         let start = |env: &mut Env<'_, SimHooks>| {
@@ -175,6 +180,22 @@ impl World<'_> {
         self.consumer.reads += 1;
         self.consumer.reading = Some(Reading { node, incarnation: self.node(node).incarnation, tail, is_armed: false });
         self.advance_feed();
+    }
+
+    /// From now on the consumer names its tables, and this is not among them. It must have no change yet.
+    pub(super) fn leave_out_of_feed(&mut self, table: TableId) {
+        self.consumer.left_out = Some(table);
+        self.consumer.reading = None;
+    }
+
+    /// See [`protocol::message::ReadResolved::tables`].
+    fn tables_of_feed(&self) -> Vec<TableId> {
+        let Some(left_out) = self.consumer.left_out else { return Vec::new() };
+        let written = self.consumer.applied.keys().filter_map(|key| Some(ChangeKey::decode(key)?.table));
+        let mut tables = BTreeSet::from_iter(self.newest_schema().tables().map(|(_, table)| table.id).chain(written));
+        tables.extend([crate::list_append::table(), cql_txn::REQUESTS_TABLE]);
+        tables.remove(&left_out);
+        Vec::from_iter(tables)
     }
 
     fn on_feed_reply(&mut self, from: NodeId, to: NodeId, reply: Reply) {
@@ -231,7 +252,8 @@ impl World<'_> {
     pub(super) fn record_for_feed(&mut self, at: Timestamp, writes: &[(Key, Bytes)]) {
         self.consumer.snapshots.record(at, writes);
         let is_of_batch = |key: &Key, write: &Bytes| self.options.has_feed && crate::rows::is_of_batch(key, write);
-        for (key, write) in writes.iter().filter(|(key, write)| self.options.captures(key) || is_of_batch(key, write)) {
+        let read = writes.iter().filter(|(key, _)| Some(key.table) != self.consumer.left_out);
+        for (key, write) in read.filter(|(key, write)| self.options.captures(key) || is_of_batch(key, write)) {
             let change = ChangeKey::new(ChangeKind::Rows, at, key).encode();
             if self.consumer.applied.insert(change, write.clone()).is_none() && at < self.consumer.cursor {
                 self.ghost.violate("T-FEED", format!("{key:?} is written at {at}, which the feed has passed"));

@@ -24,6 +24,7 @@ impl World<'_> {
         self.trace.say(self.time, || format!("== {node} adopts {:?}", cluster.metadata));
         self.check_epoch(cluster);
         let topology = &cluster.topology;
+        self.ghost.record_losses(&topology.map().losses);
         self.host(node).erasing = None;
         self.node(node).topology = Arc::clone(topology);
         self.ghost.topologies.insert(node, Arc::clone(topology));

@@ -72,7 +72,9 @@ impl World<'_> {
             Round::Pause => (PauseStep::Begin(PAUSE_MAX), None),
             Round::Resume(point) => (PauseStep::Resume(point), Some(point)),
             Round::Probe(point) => (PauseStep::Check, point),
+            Round::ProbeWithout(point, _) => (PauseStep::Check, Some(point)),
         };
+        let left_out = if let Round::ProbeWithout(_, ids) = &round { Some(&ids[..]) } else { None };
         let group = self.founding().cluster.metadata.group;
         let pin = self.recording(node, id)?;
         pin.point = point.map_or(pin.point, |point| point.min(pin.point));
@@ -88,7 +90,10 @@ impl World<'_> {
         let state = self.node(node);
         probe.highest = state.clock.read(state.now(time));
         for (index, store) in state.stores.iter().enumerate() {
-            let cut = store.machine.cut_of(point, &awaited);
+            let cut = store.machine.cut_of(point, &awaited, left_out);
+            if let Some(by_id) = cut.by_id {
+                probe.by_id.get_or_insert_default().extend(by_id);
+            }
             probe.epoch = if index == 0 || probe.epoch == cut.epoch { cut.epoch } else { Epoch(0) };
             probe.highest = probe.highest.max(cut.highest);
             probe.unfinished += cut.unfinished;

@@ -110,6 +110,7 @@ impl World<'_> {
             Request::Pause(id) => self.probe_pin(node, id, Round::Pause),
             Request::Resume(id, point) => self.probe_pin(node, id, Round::Resume(point)),
             Request::Probe(id, point) => self.probe_pin(node, id, Round::Probe(point)),
+            Request::ProbeWithout(id, point, ids) => self.probe_pin(node, id, Round::ProbeWithout(point, ids)),
             Request::Freeze(id, counts) => self.freeze(node, id, &counts),
             Request::Renew(id) => self.frozen(node, id).map(|_| Reply::Done),
             Request::Release(id) => self.release_pin(node, id),

@@ -10,7 +10,7 @@ use crate::options::TICK;
 use crate::reshape::simple;
 use cluster::{Cluster, MovePhase, Pressure, Register, State};
 use cql_txn::Schema;
-use protocol::{NodeId, NodeSet, Replicas};
+use protocol::{NodeId, NodeSet, Replicas, Shard};
 use std::sync::Arc;
 
 /// Ticks within which the cluster must take its next step after the faults have ended, and between checks.
@@ -144,7 +144,7 @@ impl World<'_> {
     }
 
     /// Runs until `unfinished` finds nothing for a while. Reports what it finds if the epoch stands still for too long.
-    fn await_quiet(&mut self, unfinished: impl Fn(&Self) -> Option<(&'static str, String)>) {
+    pub(super) fn await_quiet(&mut self, unfinished: impl Fn(&Self) -> Option<(&'static str, String)>) {
         let mut quiet_polls = 0;
         let mut stepped = (self.newest_cluster().epoch(), self.time);
         while self.ghost.violation.is_none() && quiet_polls < QUIET_POLLS {
@@ -235,7 +235,8 @@ impl World<'_> {
                 return Some(format!("{} is behind: {status:?}", node.id));
             }
         }
-        let has_all = cluster.metadata.map.fenced.is_empty() && cluster.absent().is_empty();
+        let is_adapted = |shard: &Shard| shard.latest().current.is_adapted();
+        let has_all = cluster.metadata.map.fenced.is_empty() && !cluster.topology.shards().iter().any(is_adapted);
         let is_stable = cluster.phase() == MovePhase::Stable && has_all && !cluster.has_work(schema);
         (!is_stable).then(|| format!("the cluster is {:?}: {:?}", cluster.phase(), cluster.metadata))
     }

@@ -3,10 +3,12 @@
 mod blame;
 mod blocked;
 mod cancelling;
+mod cuts;
 mod drops;
 mod false_alarms;
 mod fencing;
 mod floors;
+mod home;
 mod large_rows;
 mod leases;
 mod rebuilds;

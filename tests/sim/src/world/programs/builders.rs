@@ -73,7 +73,7 @@ impl World<'_> {
         if process.task.is_some() {
             return None;
         }
-        let is_enforced = |group, awaited| {
+        let is_enforced = |group, tables: &[protocol::TableId], awaited| {
             let enforcing = able().filter(|(_, status)| status.enforces(state.topology.epoch(), group, awaited));
             let nodes: NodeSet = enforcing.map(|(id, _)| *id).collect();
             let skipping = match awaited {
@@ -81,7 +81,13 @@ impl World<'_> {
                 Awaited::Drops(_) => Mutant::DropSkipsFence,
             };
             self.options.mutant == Some(skipping)
-                || feed::coverage::suffices_in(&state.topology, group, &nodes, &NoHooks)
+                || feed::coverage::suffices_in(
+                    &state.topology,
+                    group,
+                    feed::coverage::Keys::Of(tables),
+                    &nodes,
+                    &NoHooks,
+                )
         };
         process.builder.set_rank(rank);
         process.builder.set_cluster_version(ClusterVersion::LATEST);

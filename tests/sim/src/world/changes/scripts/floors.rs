@@ -157,7 +157,8 @@ fn an_unfinished_write_blocks_no_received_key_after_a_restart() {
             let (mut scene, [blocked, received]) = Scene::with_missed_write(&ROUNDS[..count], mutant)?;
             scene.world.begin_outage(SURVIVOR, Outage::Dead);
             scene.world.end_outage(SURVIVOR);
-            scene.run_for(500)?;
+            // The restarted clock is ahead for a while, and so may be a watermark that would reject the append.
+            scene.run_for(2000)?;
             scene.start_append(1, vec![received.clone()]);
             scene.until_world("the later write", |world| row_count(world, 2, &received) == 2)?;
             assert!(!has_row(&scene.world, 2, &blocked));

@@ -30,7 +30,10 @@ fn a_committed_write_finishes_after_its_other_shard_has_lost_its_only_replica() 
                 .until_world("the write", |world| replicas.iter().all(|node| row_count(world, *node, &blocked) == 1))?;
             scene.finish_with_return_of(3, stuck)
         };
-        check(script, &[(Mutant::LostShardInvalidates, "nvalidat")]);
+        check(script, &[]);
+        // The bug invalidates the write, or waits for the lost shard if the floor has passed the write by then.
+        let is_caught = |why: String| why.contains("nvalidat") || why.contains("before the write");
+        assert!(!cfg!(feature = "mutants") || script(Some(Mutant::LostShardInvalidates)).is_err_and(is_caught));
         // A rebuild before cluster version 6 leaves no mark.
         assert_eq!(script(Some(Mutant::LossUnmarked)), Ok(()));
     }

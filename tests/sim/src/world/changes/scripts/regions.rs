@@ -13,9 +13,9 @@ use protocol::message::Message;
 use protocol::{Ballot, Mutant, NodeId, NodeSet, Sealing, TxnId};
 
 /// Fifty heartbeats, which are 25 s on a real node.
-const BOUND: u64 = 3000;
+pub(super) const BOUND: u64 = 3000;
 
-fn in_regions(count: u32, mutant: Option<Mutant>) -> Scene {
+pub(super) fn in_regions(count: u32, mutant: Option<Mutant>) -> Scene {
     Scene::with_setting(
         Founding::in_regions(count),
         Setting { mutant, has_feed: true, has_bundles: true, ..Setting::default() },
@@ -24,17 +24,17 @@ fn in_regions(count: u32, mutant: Option<Mutant>) -> Scene {
 
 impl Scene {
     /// The first region, which has the node that proposes first.
-    fn east(&self) -> NodeSet {
+    pub(super) fn east(&self) -> NodeSet {
         region(0, self.world.newest_cluster().metadata.members.len())
     }
 
-    fn epoch(&self) -> u64 {
+    pub(super) fn epoch(&self) -> u64 {
         self.world.newest_cluster().epoch().0
     }
 
     /// Starts an append through node 1 of which only `Stable` reaches it, and only PreAccept the `voters`. Its coordinator
     /// then dies.
-    fn abandon_append(&mut self, voters: NodeSet) -> Result<TxnId, String> {
+    pub(super) fn abandon_append(&mut self, voters: NodeSet) -> Result<TxnId, String> {
         self.world.network.rule = Some(Box::new(move |_, to, message| match message.name() {
             "PreAccept" if !voters.contains(to) => Ruling::Drop,
             "Apply" | "Accept" => Ruling::Drop,
@@ -49,7 +49,7 @@ impl Scene {
     }
 
     /// Drops all messages about `id`.
-    fn hide(&mut self, id: TxnId) {
+    pub(super) fn hide(&mut self, id: TxnId) {
         let rule = move |_, _, message: &Message| match message.subject() == Some(id) {
             true => Ruling::Drop,
             false => Ruling::Pass,
@@ -57,7 +57,7 @@ impl Scene {
         self.world.network.rule = Some(Box::new(rule));
     }
 
-    fn end(mut self) -> Outcome {
+    pub(super) fn end(mut self) -> Outcome {
         self.world.network.rule = None;
         let east = self.east();
         self.world.return_region(&east);
@@ -227,7 +227,7 @@ fn a_placement_is_not_sealed_while_a_quorum_lacks_what_its_fast_path_has_decided
         scene.run_for(BOUND)?;
         scene.end()
     };
-    check(script, &[(Mutant::SealedBeforeApplied, "I7")]);
+    check(script, &[(Mutant::SealedBeforeApplied, "I7"), (Mutant::StuckKeySealed, "I7")]);
 }
 
 /// The two votes of the lost region and one against leave the fast path of five replicas possible.

@@ -96,7 +96,7 @@ impl World<'_> {
         };
         if !is_frozen {
             // The demand would end between two rare reads.
-            moments.find(now, &self.wanted(), Micros(0), &SimHooks::with_mutant(None));
+            moments.find(now, (&self.wanted(), Micros(0)), &protocol::Blames::default(), &SimHooks::with_mutant(None));
             self.with_env(node, |env| moments.advance(env));
         }
         let local = &mut self.consumer.snapshots.local;
@@ -119,7 +119,9 @@ impl World<'_> {
         let local = &mut self.consumer.snapshots.local;
         let (node, _, moments) = local.maker.as_mut()?;
         let node = *node;
-        let Some(recent) = moments.find(self.nodes[node.0 as usize - 1].now(self.time), &wanted, within, &hooks) else {
+        let state = &self.nodes[node.0 as usize - 1];
+        let Some(recent) = moments.find(state.now(self.time), (&wanted, within), state.topology.blames(), &hooks)
+        else {
             self.counters.add("local read: no moment", 1);
             return None;
         };

@@ -1,0 +1,112 @@
+//! Single links between regions are cut, in one direction or in both.
+
+use super::regions::{BOUND, in_regions};
+use super::{Outage, Outcome, check};
+use crate::options::TICK;
+use crate::regions::{Cuts, region};
+use crate::script::Ruling;
+use cluster::Cluster;
+use protocol::message::Message;
+use protocol::{Mutant, NodeId, NodeSet};
+
+/// The link between the first and the second region, both ways.
+const EAST_WEST: Cuts = Cuts(0b001_001);
+
+fn is_slow(cluster: &Cluster) -> bool {
+    cluster.topology.shards().iter().any(|shard| shard.latest().current.is_slow)
+}
+
+/// Returns the number of epochs under the cuts.
+fn outlast(count: u32, cuts: Cuts, mutant: Option<Mutant>) -> Result<u64, String> {
+    let mut scene = in_regions(count, mutant);
+    let first = scene.epoch();
+    scene.world.options.fault_end = scene.world.time / TICK + 3 * BOUND;
+    scene.world.outlast_cuts(cuts, BOUND);
+    scene.checked()?;
+    let epochs = scene.epoch() - first;
+    scene.end().map(|()| epochs)
+}
+
+#[test]
+fn one_cut_link_of_three_replicas_takes_no_epoch() {
+    for cuts in [EAST_WEST, Cuts(0b010_010), Cuts(0b100_100), Cuts(0b000_100), Cuts(0b100_000)] {
+        assert_eq!(outlast(3, cuts, None), Ok(0), "{cuts:?}");
+    }
+    check(|mutant| outlast(3, EAST_WEST, mutant).map(drop), &[(Mutant::OwnViewShrinks, "T-REGION")]);
+}
+
+#[test]
+fn five_replicas_settle_after_a_few_epochs_under_each_cut_link() {
+    for cuts in [EAST_WEST, Cuts(0b010_010), Cuts(0b100_100), Cuts(0b000_001), Cuts(0b011_000)] {
+        let epochs = outlast(5, cuts, None);
+        // The shards become slow and retire together, but may be sealed and drained in two or three groups.
+        assert!(epochs.as_ref().is_ok_and(|epochs| *epochs <= 8), "{cuts:?}: {epochs:?}");
+    }
+}
+
+#[test]
+fn garbage_is_collected_while_the_first_node_misses_a_replica() -> Outcome {
+    let mut scene = in_regions(3, None);
+    scene.world.outlast_cuts(EAST_WEST, BOUND);
+    scene.write(1)?;
+    let written = scene.world.latest_reading();
+    scene.until_world("the collection", |world| {
+        let mut stores = world.nodes[..3].iter().flat_map(|node| &node.stores);
+        stores.all(|store| store.machine.min_gc_before() > written)
+    })?;
+    scene.end()
+}
+
+#[test]
+fn slow_replicas_get_a_fast_path_again_once_the_nodes_agree_on_a_lost_region() -> Outcome {
+    let mut scene = in_regions(5, None);
+    scene.world.outlast_cuts(EAST_WEST, BOUND);
+    assert!(is_slow(&scene.world.newest_cluster()));
+    let east = scene.east();
+    scene.world.lose_region(&east, Some(Outage::Dead));
+    scene.world.await_features_without(&east, BOUND);
+    scene.checked()?;
+    assert!(!is_slow(&scene.world.newest_cluster()));
+    scene.end()
+}
+
+/// Only the first region votes for the append, and a majority without it resolves a later time.
+#[test]
+fn no_recovery_commits_a_transaction_of_slow_replicas_below_the_feed() {
+    let script = |mutant| {
+        let mut scene = in_regions(5, mutant);
+        scene.world.outlast_cuts(EAST_WEST, BOUND);
+        let abandoned = scene.abandon_append(scene.east())?;
+        scene.hide(abandoned);
+        scene.world.await_features_across(EAST_WEST, &scene.east(), BOUND);
+        scene.world.network.rule = Some(Box::new(move |_, to, message: &Message| match (message.name(), to.0) {
+            ("BeginRecovery", 2 | 5) if message.subject() == Some(abandoned) => Ruling::Drop,
+            _ => Ruling::Pass,
+        }));
+        scene.run_for(BOUND)?;
+        scene.end()
+    };
+    check(script, &[(Mutant::SlowReplicaVotesFast, "T-FEED")]);
+}
+
+#[test]
+fn the_feed_outlasts_any_number_of_outages_without_a_retirement() -> Outcome {
+    let mut scene = in_regions(5, None);
+    scene.world.changes.survey_rounds = 1;
+    let mut lost = NodeSet::new();
+    for turn in 0..20 {
+        scene.world.return_region(&lost);
+        lost = region(turn % 2, 5);
+        scene.world.lose_region(&lost, None);
+        scene.run_for(1200)?;
+    }
+    let placements = scene.world.newest_cluster().topology.shards().iter().map(|shard| shard.placements.len()).max();
+    assert_eq!(placements, Some(17));
+    let now = scene.world.latest_reading();
+    for _ in 0..BOUND / 100 {
+        scene.world.has_feed_reached(now, NodeId(3));
+        scene.run_for(100)?;
+    }
+    assert!(scene.world.has_feed_reached(now, NodeId(3)));
+    scene.end()
+}
