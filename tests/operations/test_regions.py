@@ -291,7 +291,7 @@ class OutageTest(OperationsTest):
         self.assertRegex(self.box.run(*abandon), "1 +leaving")
         wait_until("it has finished", lambda: nodes.finds("b", "SELECT n FROM k.shared USING SNAPSHOT", "^0\n0$"))
         wait_until("the nodes have left", lambda: nodes.listing("b")["nodes"][0]["state"] == "left")
-        self.assertRegex(self.box.run(*abandon), "2 +left")
+        self.assertEqual(re.findall(r"(?m)^(\d) ", self.box.run(*abandon)), ["3", "4", "5"], "a repeat succeeds")
         self.assertEqual(nodes.cql("INSERT INTO home.t (p, n) VALUES (2, 5); SELECT p FROM home.t"), ["2"])
         load.stop()
         self.assert_strictly_serializable(load)

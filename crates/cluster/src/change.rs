@@ -283,7 +283,8 @@ fn check_quorums(
             return Err(format!(
                 "node {0} is down, and part of keyspace {1} has {up} of {2} replicas up without it; start the nodes that \
                  are down, or drop the keyspace; if the disk of node {0} is lost, run `accordd rebuild --node {0}` for it, \
-                 start it, and try again; if a majority is lost for good, see `accordd node abandon --help`",
+                 start it, and try again; if a majority is lost for good, see `accordd node abandon --help` and \
+                 `accordd backup salvage --help`",
                 gone.0,
                 keyspace.name,
                 set.nodes.len()
