@@ -1,4 +1,4 @@
-"""A cluster loses one of three regions or a link between two under load, and gets it back or gives it up. Needs `cc`."""
+"""A cluster loses one of three regions, or a link, under load, and gets it back or gives it up. Needs `cc`."""
 
 import json
 import re
