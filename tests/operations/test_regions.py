@@ -77,10 +77,10 @@ class Regions(regions.Regions):
         return bool(re.search(pattern, ran.stdout, re.MULTILINE))
 
     def listing(self, region: str) -> dict[str, Any]:
-        return json.loads(self.box.run("node", *self.contacts(self.nodes_in(region)[:1]), "list", "--json"))
+        return dict(json.loads(self.box.run("node", *self.contacts(self.nodes_in(region)[:1]), "list", "--json")))
 
     def epoch(self) -> int:
-        return max(self.listing(region)["epoch"] for region in regions.REGIONS)
+        return max(int(self.listing(region)["epoch"]) for region in regions.REGIONS)
 
 
 class Count(NamedTuple):
