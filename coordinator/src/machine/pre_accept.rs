@@ -13,7 +13,7 @@ use super::{Env, Transition, first_voters};
 use crate::machine::execute::{Decision, Executing};
 use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
-use protocol::stamp::Objection;
+use protocol::stamp::{Objection, Stamp};
 use protocol::{
     ClusterVersion, Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Shed,
     Timestamp, invariant, paranoid,
@@ -29,6 +29,8 @@ pub(super) struct PreAccepting {
     first_voters: NodeSet,
     oks: SmallVec<[(NodeId, PreAcceptOk); 3]>,
     early_reads: Option<Box<EarlyReads>>,
+    /// The subject forgets its members once their clients have timed out, but each repeat must carry their stamps.
+    stamps: Vec<(u8, Stamp)>,
     /// The greatest objection of a replica to a stamp.
     objection: Option<Objection>,
     attempt: u32,
@@ -63,7 +65,9 @@ impl PreAccepting {
         let due = env.now.mono + env.laggards.late_threshold(env.config.slow_pre_accept) + distance;
         let early_reads = if first_voters.is_empty() { EarlyReads::plan(subject, env) } else { None };
         let oks = SmallVec::new();
-        let phase = Self { tracker, first_votes, first_voters, oks, early_reads, objection: None, attempt: 0, due };
+        let stamps = subject.stamps();
+        let phase =
+            Self { tracker, first_votes, first_voters, oks, early_reads, stamps, objection: None, attempt: 0, due };
         phase.send(subject, env);
         phase
     }
@@ -80,7 +84,7 @@ impl PreAccepting {
         let coordinator_deps = own_vote.map(|(_, ok)| ok.deps.clone());
         let readers = self.early_reads.as_ref().map(|reads| reads.readers.clone()).unwrap_or_default();
         let is_contended = subject.is_contended;
-        let stamps = subject.stamps();
+        let stamps = self.stamps.clone();
         let verb =
             Verb::PreAccept(PreAccept { txn, coordinator_vote, coordinator_deps, readers, is_contended, stamps });
         let is_first = |node: NodeId| if kind.is_privileged() { node == own } else { self.first_voters.contains(node) };

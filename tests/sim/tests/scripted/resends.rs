@@ -220,3 +220,22 @@ fn split_bundle_tells_its_applied_members_from_the_deferred_one() {
     assert_eq!(["BundleSplit", "Unbundled"].map(|name| script.counters().get(name)), [1, 1]);
     script.finish();
 }
+
+/// The first PreAccept that reaches a replica is sent after the clients of all members have timed out.
+#[test]
+fn bundle_keeps_its_stamps_after_its_clients_have_timed_out() {
+    let mut script = Script::new(Setting { has_bundles: true, timeout: 200, deadline: 100, ..quiet() });
+    let writes = [0b1, 0b10].map(|keys| script.draft(Python, keys, Adjusts));
+    assert_eq!(writes.map(|write| send(&mut script, write, 2)), [None; 2]);
+    rule(&mut script, |m| drop_if(m.is(&["PreAccept"])));
+    let repeats = writes.map(|write| script.attempt(write, 1));
+    script.run_for(120);
+    assert!(repeats.iter().all(|op| matches!(script.answer(*op), Some(ClientOutcome::Unknown))));
+    assert_eq!(script.counters().get("Bundle"), 1);
+    script.release();
+    script.run_for(2000);
+    let bundle = protocol::bundle::split_id(id_of(&script, repeats[0])).0;
+    assert_eq!(count(&script, 2, bundle, "Objection"), 1);
+    assert_eq!([0, 1].map(|key| script.list(1, key).len()), [1, 1]);
+    script.finish();
+}
