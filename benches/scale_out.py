@@ -29,7 +29,6 @@ MESSAGE_GROUPS = {
     "Apply and replies": ("Apply",),
     "reads": ("GetEphemeral", "Ephemeral", "Read", "EarlyRead", "Stable"),
     "InformDurable": ("InformDurable",),
-    "delegation": ("Delegate", "InformDelegated", "Withdraw"),
     "background": ("Detector", "Time", "Cluster", "QuorumTables", "Close", "Settle", "Forget"),
 }
 IDLE_S = 4

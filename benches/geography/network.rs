@@ -188,13 +188,7 @@ impl Network {
                 (0..COORDINATOR)
                     .for_each(|store| self.turn(node, store, vec![StoreInput::InformDurable(inform.clone())]));
             }
-            Message::Delegate(request) => {
-                self.coordinate(node, vec![CoordinatorInput::Delegate { request, is_refusing: false }]);
-            }
-            Message::InformDelegated(inform) => {
-                self.coordinate(node, inform.results.into_iter().map(CoordinatorInput::DelegatedResult).collect());
-            }
-            Message::InformTraced(_) => {}
+            Message::InformTraced(_) | Message::Delegate(_) | Message::InformDelegated(_) => {}
             Message::Request(request) => {
                 let (mut inputs, owns) = (Vec::new(), |key: &Key| self.topology.replicates(id_of(node), key));
                 self.nodes[node].fan_in.spread(id_of(from), request, owns, |store, input| inputs.push((store, input)));

@@ -12,3 +12,4 @@ mod reorder;
 mod restart;
 mod stage;
 mod votes;
+mod withdrawals;

@@ -132,7 +132,6 @@ impl Subject {
             was_bundled: false,
             is_ephemeral: false,
             class: None,
-            lease: None,
             held: 0,
         })
     }

@@ -48,7 +48,6 @@ impl<H: Hooks> Coordinator<H> {
             was_bundled: false,
             is_ephemeral: false,
             class: None,
-            lease: None,
             held: 0,
         }
     }
@@ -66,9 +65,6 @@ impl<H: Hooks> Coordinator<H> {
         arrival.keys.dedup();
         arrival.is_ephemeral = self.is_ephemeral(&arrival);
         arrival.class = self.class_of(&arrival);
-        if arrival.lease.is_some() && arrival.class.is_none() {
-            return refuse(out, arrival.request, NotApplied::Invalidated);
-        }
         match self.queues.enter(arrival) {
             Admission::Now(arrival) => self.begin_or_join(turn, out, arrival),
             Admission::Later => {}
@@ -133,7 +129,6 @@ impl<H: Hooks> Coordinator<H> {
         self.config.client_deadline = new.client_deadline;
         self.config.inform_delay = new.inform_delay;
         self.config.bundle_wait = new.bundle_wait;
-        self.config.delegate_max = new.delegate_max;
         self.config.attempts_max = new.attempts_max;
         self.config.active_max = new.active_max;
         self.config.in_flight_max = new.in_flight_max;
@@ -181,7 +176,7 @@ impl<H: Hooks> Coordinator<H> {
     }
 
     /// Refuses a transaction that holds its slots, or the `members` of a bundle.
-    pub(super) fn refuse_admitted(
+    fn refuse_admitted(
         &mut self,
         out: &mut Effects,
         arrival: &Arrival,
@@ -203,8 +198,7 @@ impl<H: Hooks> Coordinator<H> {
         mut members: Vec<Arrival>,
     ) {
         invariant!(arrival.held == arrival.counted().len(), "a transaction starts with a slot at each of its keys");
-        // Only the body of a bundle can have a lease.
-        if arrival.lease.is_some() || !self.has_time_to_retry(&arrival, turn.0) {
+        if !self.has_time_to_retry(&arrival, turn.0) {
             return self.refuse_admitted(out, &arrival, &members, &NotApplied::Invalidated);
         }
         let Arrival { request, kind, arrived_at, deadline, is_retry, is_ephemeral, .. } = arrival;
@@ -231,8 +225,6 @@ impl<H: Hooks> Coordinator<H> {
             && !is_slow
             // Its own vote would not wait for the lower ids of other regions.
             && !is_contended
-            // A withdrawal relies on the votes of a majority.
-            && members.iter().all(|member| member.lease.is_none())
             && (!protocol::bundle::can_split(&arrival.body) || groups.iter().all(|group| group.replica_count() == 3));
         let is_stamped = (arrival.stamp.is_some() || members.iter().any(|member| member.stamp.is_some()))
             && !self.hooks.mutant(Mutant::StampedWriteTakesFastQuorum);

@@ -42,8 +42,6 @@ const SEARCHED_MAX: usize = 32;
 pub(super) struct BundleClass {
     /// A hash of its kind, its [`FailureDomain`] and its first slow key.
     pub(super) hash: u64,
-    /// A hash of its [`FailureDomain`] alone, which is the same on all nodes.
-    pub(super) domain: u32,
     /// The epoch in which it has those replicas. It is part of the hash.
     pub(super) epoch: Epoch,
     /// See [`Bundling::Shared`].
@@ -90,11 +88,8 @@ impl Forming {
 }
 
 impl<H: Hooks> Coordinator<H> {
-    /// For simulation: the client request that waits for the transaction, member or lease `id`.
+    /// For simulation: the client request that waits for the transaction or member `id`.
     pub fn request_of(&self, id: TxnId) -> Option<RequestId> {
-        if let Some(request) = self.delegation.delegated.request_of(id) {
-            return Some(request);
-        }
         let (whole, index) = bundle::split_id(id);
         let subject = &self.coordinations.get(&whole)?.subject;
         index.map_or(subject.client, |index| subject.members.get(index).map(|member| member.request))
@@ -134,14 +129,7 @@ impl<H: Hooks> Coordinator<H> {
         let epoch = self.config.topology.epoch();
         let hash = FxBuildHasher.hash_one((domain, kind as u8, epoch.0, slow_token));
         let joins_waves = !arrival.is_ephemeral && slow_token.is_none();
-        Some(BundleClass {
-            hash,
-            domain: (domain >> u32::BITS) as u32 ^ domain as u32,
-            epoch,
-            shares_keys,
-            spans_sets,
-            joins_waves,
-        })
+        Some(BundleClass { hash, epoch, shares_keys, spans_sets, joins_waves })
     }
 
     /// The hash of the [`FailureDomain`] of a transaction on `keys`, and whether it has several replica sets. `None` if it
@@ -264,10 +252,7 @@ impl<H: Hooks> Coordinator<H> {
 
     /// Starts the bundles that have formed, except those that wait for more members.
     pub(super) fn begin_bundles(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
-        let is_awaited = |id| match self.coordinations.get(&id) {
-            Some(ahead) => ahead.subject.client.is_some(),
-            None => self.delegation.delegated.request_of(id).is_some(),
-        };
+        let is_awaited = |id| self.coordinations.get(&id).is_some_and(|ahead| ahead.subject.client.is_some());
         self.filling.retain(turn.0.mono, is_awaited);
         if self.forming.is_empty() {
             return self.queues.end_sharing();
@@ -285,19 +270,15 @@ impl<H: Hooks> Coordinator<H> {
             }
         }
         for Forming { mut members, .. } in forming.extract_if(.., |one| one.due.is_none()) {
-            if let Some(delegate) = self.delegate_of(turn.0.mono, &members) {
-                self.delegate(turn, out, delegate, members);
-                continue;
-            }
-            if members.len() == 1 && members[0].lease.is_none() {
+            if members.len() == 1 {
                 self.begin(turn, out, members.remove(0), Vec::new());
                 continue;
             }
 
             // The replicas refuse a bundle in which a client's older write follows its newer one.
             members.sort_by_key(|member| member.stamp.as_ref().map(|stamp| stamp.timestamp));
-            let joined = members.iter().map(|member| (&member.keys[..], &member.body, member.lease));
-            let (keys, body) = bundle::join_leased(self.bundle_version(), joined);
+            let joined = members.iter().map(|member| (&member.keys[..], &member.body));
+            let (keys, body) = bundle::join(self.bundle_version(), joined);
             let is_traced = members.iter().any(|member| member.txn_trace.is_some());
             let has_write = members.iter().any(|member| member.kind == TxnKind::Write);
             let whole = Arrival {
@@ -314,7 +295,6 @@ impl<H: Hooks> Coordinator<H> {
                 was_bundled: false,
                 is_ephemeral: members[0].is_ephemeral,
                 class: None,
-                lease: None,
             };
             self.begin(turn, out, whole, members);
         }
@@ -361,8 +341,6 @@ impl Subject {
                     ClientOutcome::Applied { result, path, at, waits }
                 }
                 (ClientOutcome::Unknown | ClientOutcome::Forgotten, _) => ClientOutcome::Unknown,
-                // Its origin runs it again.
-                _ if member.lease.is_some() => ClientOutcome::NotApplied(NotApplied::Invalidated),
                 (ClientOutcome::NotApplied(_), _) if !has_time => outcome.clone(),
                 (ClientOutcome::Applied { .. } | ClientOutcome::NotApplied(_), _) => {
                     env.note(Note::Unbundled);

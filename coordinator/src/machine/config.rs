@@ -48,8 +48,6 @@ pub struct CoordinatorConfig {
     pub bundle_max: usize,
     /// The longest that a bundle of a busy worker waits for more members.
     pub bundle_wait: Micros,
-    /// A busy worker delegates a bundle across replica sets if it has at most this many members.
-    pub delegate_max: usize,
     /// Maximum queued transactions per key. Further ones are rejected.
     pub key_waiting_max: usize,
     /// Maximum concurrent progress checks.
@@ -121,7 +119,6 @@ impl CoordinatorConfig {
             key_in_flight_max: 8,
             bundle_max: protocol::bundle::MEMBERS_MAX,
             bundle_wait: Micros::from_millis(8),
-            delegate_max: 16,
             key_waiting_max: 1000,
             inquiries_max: 256,
             range_keys_min: 16,

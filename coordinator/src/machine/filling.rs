@@ -128,7 +128,7 @@ mod tests {
     use protocol::{Epoch, Hlc, NodeId, TxnShape};
 
     const LOCAL: BundleClass =
-        BundleClass { hash: 1, domain: 0, epoch: Epoch(1), shares_keys: true, spans_sets: false, joins_waves: true };
+        BundleClass { hash: 1, epoch: Epoch(1), shares_keys: true, spans_sets: false, joins_waves: true };
     const WIDE: BundleClass = BundleClass { hash: 2, spans_sets: true, ..LOCAL };
     const MOST: Micros = Micros::from_millis(8);
     const START: Micros = Micros(0);

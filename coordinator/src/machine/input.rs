@@ -1,7 +1,7 @@
 //! The inputs of the coordinator state machine.
 
 use super::catch_up::CatchUp;
-use protocol::message::{Delegate, DelegatedResult, ListKeys, Reply};
+use protocol::message::{Delegate, ListKeys, Reply};
 use protocol::stamp::Stamp;
 use protocol::{
     Ballot, Blob, Hlc, Key, NodeClock, NodeId, ProgressCheck, Range, RequestId, Suspicions, Topology, TxnId, TxnKind,
@@ -43,15 +43,8 @@ pub enum CoordinatorInput {
     },
     /// Starts a read that may miss the latest writes, if the nearest replicas answer sooner than a quorum.
     BeginNear(RequestId, Submission),
-    /// Starts the transactions of another node's clients.
-    Delegate {
-        /// That node's request.
-        request: Delegate,
-        /// Whether this node refuses its own clients' writes.
-        is_refusing: bool,
-    },
-    /// How a transaction of this node has ended at its delegate.
-    DelegatedResult(DelegatedResult),
+    /// Transactions that a peer of the previous release wants this node to coordinate.
+    Delegate(Delegate),
     /// Looks up the outcome of a transaction for a client.
     Ask {
         /// Identifies the request in the reply.
@@ -112,11 +105,9 @@ impl CoordinatorInput {
         match self {
             Self::Reply { reply, .. } if CatchUp::expects(reply) => 0,
             Self::Reply { reply: Reply { txn_id, .. }, .. }
-            | Self::DelegatedResult(DelegatedResult { lease: txn_id, .. })
             | Self::Ask { txn_id, .. }
             | Self::Executed { txn_id, .. }
             | Self::ProgressCheck(ProgressCheck { txn_id, .. }) => NodeClock::worker_of(*txn_id, count),
-            Self::Delegate { request, .. } => request.class as usize % count,
             _ => 0,
         }
     }

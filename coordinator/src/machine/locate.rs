@@ -7,7 +7,7 @@
 //! The lookup does not invalidate an unknown id, because a promise without keys could never be garbage-collected.
 
 use super::bundles::outcome_of_member;
-use super::delegation::is_lease;
+use super::delegation::is_deadline_id;
 use super::inquire::Inquiring;
 use super::subject::Subject;
 use super::{Coordinator, Env, Phase, Transition};
@@ -61,7 +61,7 @@ impl<H: Hooks> Coordinator<H> {
     /// Starts the queued lookups whose transaction has no local coordination, and times out the others when due.
     pub(super) fn start_queued_lookups(&mut self, turn: (Now, &NodeClock), out: &mut Effects) {
         for lookup in std::mem::take(&mut self.lookups) {
-            if is_lease(lookup.txn_id) {
+            if is_deadline_id(lookup.txn_id) {
                 // The replicas know no such id, although the transaction may have taken effect.
                 lookup.answer_unknown(out);
                 continue;

@@ -49,7 +49,6 @@ mod sync_point;
 
 use arrivals::Arrivals;
 use catch_up::CatchUp;
-use delegation::Delegation;
 use durable_notices::DurableNotices;
 use ephemeral::Reading;
 use laggards::Laggards;
@@ -156,7 +155,6 @@ pub struct Coordinator<H> {
     /// The bundles that have not begun.
     forming: Vec<bundles::Forming>,
     filling: filling::Filling,
-    delegation: Delegation,
     progress_checks: ProgressChecks,
     catch_up: CatchUp,
     durable: DurableNotices,
@@ -179,7 +177,6 @@ impl<H: Hooks> Coordinator<H> {
             queues: Self::queues(&config),
             forming: Vec::new(),
             filling: filling::Filling::default(),
-            delegation: Delegation::default(),
             config,
             semantics,
             hooks,
@@ -213,7 +210,7 @@ impl<H: Hooks> Coordinator<H> {
     /// Number of active and queued coordinations.
     pub fn len(&self) -> usize {
         let queued = self.queues.len() + self.retries.len() + self.forming.len();
-        self.coordinations.len() + queued + self.delegation.delegated.len()
+        self.coordinations.len() + queued
     }
 
     /// Whether no coordination is active or queued.
@@ -247,11 +244,7 @@ impl<H: Hooks> Coordinator<H> {
 
     /// For simulation: drops a coordination as a crash would. Returns the client requests that are left unanswered.
     pub fn kill(&mut self, id: TxnId, ballot: Ballot) -> Vec<RequestId> {
-        let mut requests = self.remove((id, ballot)).unwrap_or_default();
-        for internal in requests.extract_if(.., |request| delegation::is_internal(*request)) {
-            self.delegation.abandon(internal);
-        }
-        requests
+        self.remove((id, ballot)).unwrap_or_default()
     }
 
     fn list(
@@ -418,10 +411,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                 CoordinatorInput::BeginNear(request, submission) => {
                     self.arrive_near((now, hlc), out, self.arrival(now, request, submission));
                 }
-                CoordinatorInput::Delegate { request, is_refusing } => {
-                    self.on_delegate((now, hlc), out, request, is_refusing);
-                }
-                CoordinatorInput::DelegatedResult(result) => self.on_delegated_result(now, out, result),
+                CoordinatorInput::Delegate(request) => delegation::decline((now, hlc), out, request),
                 CoordinatorInput::Ask { request, txn_id } => {
                     // A lookup is safe to repeat, and drivers may use a shorter timeout for it than for a write.
                     let deadline = now.mono + Micros(self.config.client_deadline.0 / 2);
@@ -478,8 +468,6 @@ impl<H: Hooks> Machine for Coordinator<H> {
                 if phase.due() <= now.mono { phase.on_timer(subject, env) } else { Transition::Stay }
             });
         }
-        self.take_internal_answers((now, hlc), out);
-        self.check_delegated((now, hlc), out);
         self.start_retries((now, hlc), out);
         self.begin_waiting((now, hlc), out);
         for check in self.outcomes.polls_due(now.mono, self.config.outcome_retention) {
@@ -492,7 +480,6 @@ impl<H: Hooks> Machine for Coordinator<H> {
             self.close_everywhere((now, hlc), out, id);
         }
         self.start_queued_checks((now, hlc), out);
-        self.take_internal_answers((now, hlc), out);
         if !self.retries.is_empty() || self.queues.has_freed() {
             self.arrivals.wait_for_clock(now.mono);
         }
@@ -503,7 +490,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
             "the count of waiting clients is wrong"
         );
         paranoid!(
-            self.queues.active_count() - self.forming_count() - self.delegation.delegated.len()
+            self.queues.active_count() - self.forming_count()
                 == self
                     .coordinations
                     .values()
@@ -523,6 +510,6 @@ impl<H: Hooks> Machine for Coordinator<H> {
         let timer = self.due.next_due();
         let lookup = self.lookups.iter().map(|lookup| lookup.deadline).min();
         let others = [self.arrivals.due(), self.queue_due(), self.durable.due(), self.outcomes.due()];
-        others.into_iter().chain([timer, lookup, self.forming_due(), self.delegation.delegated.due()]).flatten().min()
+        others.into_iter().chain([timer, lookup, self.forming_due()]).flatten().min()
     }
 }

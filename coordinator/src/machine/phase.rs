@@ -3,7 +3,6 @@
 use super::Env;
 use super::await_conflicts::Awaiting;
 use super::compute::Computing;
-use super::delegation::withdraw::Withdrawing;
 use super::ephemeral::Reading;
 use super::execute::Executing;
 use super::inquire::Inquiring;
@@ -42,7 +41,6 @@ pub(super) enum Phase {
     Range(Box<ReadingRange>),
     SyncPoint(SyncPoint),
     Locate(Locating),
-    Withdraw(Withdrawing),
 }
 
 /// The result of passing a reply or a timer to a phase.
@@ -76,7 +74,6 @@ impl Phase {
             Self::Range(phase) => phase.due(),
             Self::SyncPoint(phase) => phase.due(),
             Self::Locate(phase) => phase.due,
-            Self::Withdraw(phase) => phase.round.due,
         }
     }
 
@@ -99,7 +96,6 @@ impl Phase {
             (Self::Recover(phase), verb) => phase.on_reply(subject, env, from, verb),
             (Self::Await(phase), ReplyVerb::RecoverAwaitReply(reply)) => phase.on_reply(subject, env, reply),
             (Self::Invalidate(phase), ReplyVerb::InvalidateReply(reply)) => phase.on_reply(subject, env, from, reply),
-            (Self::Withdraw(phase), verb) => phase.on_reply(subject, env, from, verb),
             (Self::List(phase), verb) => phase.on_reply(subject, env, from, verb),
             (Self::Range(phase), verb) => phase.on_reply(subject, env, from, verb),
             (Self::SyncPoint(phase), verb) => phase.on_reply(subject, env, from, verb),
@@ -131,7 +127,6 @@ impl Phase {
             Self::Range(phase) => phase.on_timer(subject, env),
             Self::SyncPoint(phase) => phase.on_timer(subject, env),
             Self::Locate(phase) => phase.on_timer(subject, env),
-            Self::Withdraw(phase) => phase.on_timer(subject, env),
         }
     }
 }

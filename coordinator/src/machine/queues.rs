@@ -14,7 +14,6 @@
 //! for cold ones, or would refuse requests that have already waited.
 
 use super::bundles::BundleClass;
-use protocol::bundle::Lease;
 use protocol::message::Backlog;
 use protocol::{Blob, Key, Micros, RequestId, TxnKind, TxnTrace, invariant, paranoid};
 use rustc_hash::FxHashMap;
@@ -41,8 +40,6 @@ pub(super) struct Arrival {
     pub(super) is_ephemeral: bool,
     /// `None` if it runs alone.
     pub(super) class: Option<BundleClass>,
-    /// Set if this node is its delegate. It then runs in one bundle, or not at all.
-    pub(super) lease: Option<Lease>,
     /// Number of leading keys at which the transaction holds a slot.
     pub(super) held: usize,
 }
@@ -436,7 +433,6 @@ mod tests {
             was_bundled: false,
             is_ephemeral: false,
             class: None,
-            lease: None,
             held: 0,
         }
     }

@@ -39,11 +39,6 @@ impl<H: Hooks> Coordinator<H> {
                 // This read had its data before the change.
                 Phase::Compute(read) if read.decision.is_none() => Transition::Stay,
                 Phase::SyncPoint(_) => Transition::End,
-                // The origin withdraws again, from the replicas that still vote.
-                Phase::Withdraw(_) => {
-                    subject.answer(env, ClientOutcome::Unknown);
-                    Transition::End
-                }
                 Phase::List(listing) => {
                     listings.extend(
                         subject.client.take().map(|request| (request, listing.list.clone(), listing.body.take())),

@@ -105,7 +105,6 @@ impl Phase {
             Self::Range(_) => "read range",
             Self::SyncPoint(_) => "settle",
             Self::Locate(_) => "find by id",
-            Self::Withdraw(_) => "withdraw",
         }
     }
 }

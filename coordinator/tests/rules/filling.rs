@@ -1,9 +1,9 @@
 //! When a bundle waits for more members.
 
 use super::stage::*;
-use coordinator::{CoordinatorConfig, CoordinatorInput};
+use coordinator::CoordinatorInput;
 use protocol::bundle::Bundle;
-use protocol::message::{Message, Verb};
+use protocol::message::{Delegate, DelegatedResult, DelegatedTxn, Message, Verb};
 use protocol::*;
 
 fn report(stage: &mut Stage, busy_percent: u64) {
@@ -57,7 +57,6 @@ fn a_bundle_begins_when_it_is_full_or_its_time_is_up() {
 #[test]
 fn a_bundle_over_two_replica_sets_waits_four_times_as_long() {
     let mut stage = Stage::write_over_two_shards();
-    stage.coordinator.reconfigure(&CoordinatorConfig { delegate_max: 0, ..stage.config.clone() });
     report(&mut stage, 100);
     assert_eq!(begun(&stage.begin_with(vec![key(2), key(202)], member_body())), [1]);
     assert!(begun(&stage.begin_with(vec![key(3), key(203)], member_body())).is_empty());
@@ -116,16 +115,21 @@ fn a_busy_worker_bundles_reads_of_unused_keys_with_writes() {
 }
 
 #[test]
-fn an_unanswered_delegation_ends_with_an_id_that_no_lookup_calls_unapplied() {
+fn a_delegated_transaction_is_declined_unless_an_earlier_run_may_have_accepted_it() {
     let mut stage = Stage::write_over_two_shards();
-    report(&mut stage, 100);
-    let done = stage.begin_with(vec![key(2), key(202)], member_body());
-    let lease = done.0.iter().find_map(|effect| match effect {
-        Effect::Send { message: Message::Delegate(request), .. } => Some(request.members[0].lease),
+    let shape =
+        TxnShape { domain: Domain::Range, kind: TxnKind::Write, cardinality: Cardinality::Any, ..TxnShape::default() };
+    let [old, new] = [Hlc(0), stage.id.hlc()].map(|hlc| TxnId::new(Epoch(1), hlc, NodeId(2), shape));
+    let member = |deadline_id| DelegatedTxn { deadline_id, is_write: true, keys: vec![key(2)], body: member_body() };
+    let request = Delegate { class: 0, end: new.hlc(), members: vec![member(old), member(new)] };
+    let done = stage.turn(vec![CoordinatorInput::Delegate(request)]);
+    let answer = done.0.iter().find_map(|effect| match effect {
+        Effect::Send { message: Message::InformDelegated(inform), .. } => Some(&inform.results[..]),
         _ => None,
     });
-    let lease = lease.expect("the busy worker delegates");
-    let is_unknown = |effect: &Effect| matches!(effect, Effect::Answer { txn_id, outcome: ClientOutcome::Unknown, .. } if *txn_id == Some(lease));
-    assert!(stage.wait(stage.config.client_deadline).0.iter().any(is_unknown));
-    assert!(stage.turn(vec![CoordinatorInput::Ask { request: RequestId(8), txn_id: lease }]).0.iter().any(is_unknown));
+    assert_eq!(answer, Some(&[DelegatedResult { deadline_id: new, applied: None }][..]));
+    assert!(begun(&done).is_empty());
+
+    let lookup = stage.turn(vec![CoordinatorInput::Ask { request: RequestId(8), txn_id: old }]);
+    assert!(lookup.0.iter().any(|effect| matches!(effect, Effect::Answer { outcome: ClientOutcome::Unknown, .. })));
 }

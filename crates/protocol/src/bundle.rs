@@ -10,17 +10,16 @@
 //! body     key count u8 | (token 8 | table 4)* | member count u8 | members
 //! members  (key count u8 | key index u8* | blob)*                                                       version 1
 //!          (key count u8 | key index u8* | kind u8 | version u8)* | size u32 | LZ4 of (length u32 | bytes)*   version 2
-//!          as in version 2, with a lease after each member's version                                     version 3
-//! lease    0, or 1 | origin u32 | start u64 | length u32
+//!          as in version 2, with a window after each member's version                                    version 3
+//! window   0, or 1 | origin u32 | start u64 | length u32
 //! data     for each member that has the key: 0 if it has read too much, or 1 | length u32 | what it has read
 //! result   member count u8 | (0 if it is deferred, or 1 | blob)*
 //! blob     kind u8 | version u8 | length u32 | bytes
 //! ```
 
-mod lease;
 mod parts;
+mod window;
 
-pub use lease::Lease;
 pub use parts::{Parts, execute_parts};
 
 use crate::bytes::{Blob, Bytes};
@@ -32,6 +31,7 @@ use crate::timestamp::{Epoch, Timestamp, TxnId};
 use crate::version::ClusterVersion;
 use smallvec::SmallVec;
 use std::cell::OnceCell;
+use window::Window;
 
 /// The kind of a bundle's body and of its result. No language may use it otherwise.
 pub const KIND: u8 = 32;
@@ -39,8 +39,8 @@ const VERSION: u8 = 1;
 /// A body of this version has the same outcome. It may be split, and its recovery awaits no other transaction. Its members
 /// are compressed together, so that what they share, such as the shape of a statement, is sent and journalled once.
 const SPLITTABLE: u8 = 2;
-/// Like [`SPLITTABLE`], and some member has a [`Lease`].
-const LEASED: u8 = 3;
+/// Like [`SPLITTABLE`], and some member has a [`Window`].
+const DELEGATED: u8 = 3;
 
 /// The most members, and the most keys that they have together, with repeats.
 pub const MEMBERS_MAX: usize = 32;
@@ -97,7 +97,7 @@ fn body_version(cluster: ClusterVersion) -> u8 {
 /// Whether `body` is that of a bundle of cluster version 4 or later.
 #[inline]
 pub fn can_split(body: &Blob) -> bool {
-    body.kind == KIND && matches!(body.version, SPLITTABLE | LEASED)
+    body.kind == KIND && matches!(body.version, SPLITTABLE | DELEGATED)
 }
 
 /// Whether a body could not tell two keys apart, so that they must not be in one bundle.
@@ -131,34 +131,21 @@ pub fn join<'a>(
     cluster: ClusterVersion,
     members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + Clone,
 ) -> (Vec<Key>, Blob) {
-    join_leased(cluster, members.map(|(keys, body)| (keys, body, None)))
-}
-
-/// Like [`join`], for members that may have a lease.
-pub fn join_leased<'a>(
-    cluster: ClusterVersion,
-    members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob, Option<Lease>)> + Clone,
-) -> (Vec<Key>, Blob) {
-    let mut keys: Vec<Key> = members.clone().flat_map(|(keys, ..)| keys).cloned().collect();
+    let mut keys: Vec<Key> = members.clone().flat_map(|(keys, _)| keys).cloned().collect();
     invariant!(members.len() <= MEMBERS_MAX && keys.len() <= KEYS_MAX, "a bundle stays within its limits");
-    let size: usize = members.clone().map(|(keys, body, _)| 7 + keys.len() * (1 + KEY_BYTES) + body.bytes.len()).sum();
+    let size: usize = members.clone().map(|(keys, body)| 7 + keys.len() * (1 + KEY_BYTES) + body.bytes.len()).sum();
     keys.sort_unstable();
     keys.dedup();
     let mut out = Vec::with_capacity(2 + size);
     out.push(keys.len() as u8);
     out.extend(keys.iter().flat_map(name_of));
     out.push(members.len() as u8);
-    let has_lease = members.clone().any(|(.., lease)| lease.is_some());
-    invariant!(!has_lease || cluster >= ClusterVersion::V6, "only cluster version 6 has leases");
-    let version = if has_lease { LEASED } else { body_version(cluster) };
+    let version = body_version(cluster);
     let mut bodies = Vec::with_capacity(if version == VERSION { 0 } else { size });
-    for (own, body, lease) in members {
+    for (own, body) in members {
         out.push(own.len() as u8);
         out.extend(own.iter().map(|key| keys.partition_point(|other| other < key) as u8));
         out.extend_from_slice(&[body.kind, body.version]);
-        if has_lease {
-            lease::put(lease, &mut out);
-        }
         put_bytes(if version == VERSION { &mut out } else { &mut bodies }, &body.bytes);
     }
     if version != VERSION {
@@ -189,8 +176,8 @@ pub fn any_table(body: &Blob, test: impl Fn(u8, u8, TableId) -> bool) -> bool {
             let version = from.u8()?;
             if body.version == VERSION {
                 from.u32_prefixed()?;
-            } else if body.version == LEASED {
-                lease::take(&mut from)?;
+            } else if body.version == DELEGATED {
+                Window::take(&mut from)?;
             }
             for index in own {
                 let table = TableId(u32::from_be_bytes(*keys.get(usize::from(*index))?.last_chunk()?));
@@ -221,7 +208,7 @@ struct Member<'a> {
     version: u8,
     /// Empty if the bodies are compressed.
     bytes: &'a [u8],
-    lease: Option<Lease>,
+    window: Option<Window>,
 }
 
 impl Member<'_> {
@@ -233,7 +220,7 @@ impl Member<'_> {
 impl<'a> Bundle<'a> {
     /// Returns `None` if `body` is no bundle, or is malformed.
     pub fn open(body: &'a Blob) -> Option<Self> {
-        if body.kind != KIND || !matches!(body.version, VERSION | SPLITTABLE | LEASED) {
+        if body.kind != KIND || !matches!(body.version, VERSION | SPLITTABLE | DELEGATED) {
             return None;
         }
         let mut from = Reader(&body.bytes);
@@ -247,8 +234,8 @@ impl<'a> Bundle<'a> {
             let kind = from.u8().filter(|kind| *kind != KIND)?;
             let version = from.u8()?;
             let bytes = if body.version == VERSION { from.u32_prefixed()? } else { &[] };
-            let lease = if body.version == LEASED { lease::take(&mut from)? } else { None };
-            members.push(Member { keys: own, kind, version, bytes, lease });
+            let window = if body.version == DELEGATED { Window::take(&mut from)? } else { None };
+            members.push(Member { keys: own, kind, version, bytes, window });
         }
         let mut compressed = None;
         if body.version != VERSION {
@@ -276,14 +263,9 @@ impl<'a> Bundle<'a> {
         self.members.iter().map(|member| member.keys)
     }
 
-    /// The position of the member whose lease has this `id`.
-    pub fn position_of_lease(&self, id: TxnId) -> Option<usize> {
-        self.members.iter().position(|member| member.lease.is_some_and(|lease| lease.has_id(id)))
-    }
-
-    /// The lease of the member at `index`.
-    pub fn lease(&self, index: usize) -> Option<Lease> {
-        self.members[index].lease
+    /// The position of the delegated member with this deadline id.
+    pub fn position_of_delegated(&self, id: TxnId) -> Option<usize> {
+        self.members.iter().position(|member| member.window.is_some_and(|window| window.has_id(id)))
     }
 
     /// See [`Semantics::check_format`]. The kind and version of a member decide its format.
@@ -338,7 +320,7 @@ impl<'a> Bundle<'a> {
                 };
                 inputs.extend(read.map(|read| (key.clone(), read)));
             }
-            let is_in_time = self.members[member].lease.is_none_or(|lease| lease.covers(id, at));
+            let is_in_time = self.members[member].window.is_none_or(|window| window.covers(id, at));
             let execution = (is_in_time && inputs.len() == own.len()).then(|| language.execute(body, id, at, &inputs));
             match execution.and_then(|execution| add_writes(language, (member, body, execution), data, &mut written)) {
                 Some(result) => {

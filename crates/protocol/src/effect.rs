@@ -197,12 +197,6 @@ pub enum Note {
     Unbundled,
     /// Some members of a bundle executed while the others still waited for their keys.
     BundleSplit,
-    /// A client's transaction was passed to a delegate.
-    Delegated,
-    /// A delegate did not answer in time, so the origin asked the replicas.
-    Withdrawal,
-    /// A delegated transaction had no effect there, and runs at its origin.
-    Undelegated,
     /// A message about a transaction from beyond the clock-skew bound was refused.
     ClockSkew,
     /// All replicas of some shards agreed to advance the GC watermark.
@@ -345,11 +339,6 @@ impl Effects {
     /// Takes the effects out, keeping the buffer.
     pub fn drain(&mut self) -> std::vec::Drain<'_, Effect> {
         self.list.drain(..)
-    }
-
-    /// Removes the effects for which `is_taken` holds, and returns them.
-    pub fn extract(&mut self, is_taken: impl Fn(&Effect) -> bool) -> impl Iterator<Item = Effect> {
-        self.list.extract_if(.., move |effect| is_taken(effect))
     }
 
     /// The effects so far.

@@ -67,14 +67,6 @@ pub enum Mutant {
     StampedWriteTakesFastQuorum,
     /// A stamped write takes effect before its first voters have accepted the decision.
     FirstVotersUnconfirmed,
-    /// A replica answers a withdrawal, and still votes for times inside the lease.
-    WithdrawalClosesNothing,
-    /// The origin of a delegated transaction runs it again after one replica has not known its bundle.
-    WithdrawsFromOneReplica,
-    /// A delegate runs each copy of a request.
-    DelegateRunsCopies,
-    /// A delegate runs a request that it may have had before its restart.
-    DelegateIgnoresRestart,
     /// A key of a split bundle is applied although a member links it to a key that is blocked.
     SplitIgnoresLinks,
     /// A replica applies a part of a bundle without waiting for the dependencies at its keys.
@@ -309,7 +301,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 150] = [
+    pub const ALL: [Self; 146] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -339,10 +331,6 @@ impl Mutant {
         Self::RestartKeepsRivals,
         Self::StampedWriteTakesFastQuorum,
         Self::FirstVotersUnconfirmed,
-        Self::WithdrawalClosesNothing,
-        Self::WithdrawsFromOneReplica,
-        Self::DelegateRunsCopies,
-        Self::DelegateIgnoresRestart,
         Self::SplitIgnoresLinks,
         Self::SplitSkipsWait,
         Self::SplitKeyReadAgain,
@@ -470,17 +458,6 @@ impl Mutant {
     /// Whether the bug is in the transactions whose keys depend on their reads, or in the build of a view.
     pub const fn is_of_programs(self) -> bool {
         self as u8 >= Self::WrongGuessApplied as u8
-    }
-
-    /// Whether the bug takes effect only if a node passes a transaction to a delegate.
-    pub const fn is_of_delegation(self) -> bool {
-        matches!(
-            self,
-            Self::WithdrawalClosesNothing
-                | Self::WithdrawsFromOneReplica
-                | Self::DelegateRunsCopies
-                | Self::DelegateIgnoresRestart
-        )
     }
 
     /// Whether the bug is in the query language and not in the protocol.

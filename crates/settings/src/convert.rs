@@ -200,7 +200,6 @@ impl Config {
             privileged_with_deps: paths.privileged_with_deps,
             shed_permille: self.backlog.hard_reject_ratio,
             bundle_max: self.limits.bundle_max,
-            delegate_max: self.limits.delegate_max,
             key_in_flight_max: self.backlog.key_in_flight_max,
             key_waiting_max: self.backlog.key_waiting_max,
             ephemeral_reads: paths.ephemeral_reads,

@@ -354,11 +354,6 @@ const KEYS: &[Key] = &[
     ),
     key(
         "limits",
-        "delegate_max",
-        "Largest bundle across replica sets that a busy worker passes to another node, 0 to 32; 0 turns that off",
-    ),
-    key(
-        "limits",
         "fair_sharing",
         "Whether roles that use a node at the same time get equal shares of under_way_max, and scan in smaller steps",
     ),

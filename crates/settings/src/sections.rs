@@ -86,9 +86,10 @@ pub enum TableMode {
     Full,
 }
 
-/// The keys of `[cluster]` whose safe value has become the only one. Release 0.6.0 printed them with their other value in
-/// `accordd config`, so a file may have either.
-pub(crate) const RETIRED_KEYS: [&str; 2] = ["default_strict", "null_inequality"];
+/// The keys that have no effect, each with its section. `accordd config` of the previous release printed them, so many
+/// files have them.
+pub(crate) const RETIRED_KEYS: [(&str, &str); 3] =
+    [("cluster", "default_strict"), ("cluster", "null_inequality"), ("limits", "delegate_max")];
 
 /// The ignored value of a retired key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -449,7 +450,8 @@ pub struct LimitsSection {
     pub under_way_max: usize,
     pub in_flight_max: usize,
     pub bundle_max: usize,
-    pub delegate_max: usize,
+    #[serde(skip_serializing)]
+    pub delegate_max: Retired,
     pub fair_sharing: bool,
     pub attempts_max: u32,
     pub txn_keys_max: usize,
@@ -475,7 +477,7 @@ impl Default for LimitsSection {
             under_way_max: 256,
             in_flight_max: 16_384,
             bundle_max: protocol::bundle::MEMBERS_MAX,
-            delegate_max: 16,
+            delegate_max: Retired,
             fair_sharing: true,
             attempts_max: 4,
             txn_keys_max: 16_384,

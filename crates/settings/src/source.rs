@@ -50,7 +50,7 @@ impl Source {
                 return Err(self.at(section.span().start, &unknown_section(section.get_ref())));
             };
             for (key, value) in keys {
-                let is_retired = section.get_ref() == "cluster" && RETIRED_KEYS.contains(&key.get_ref().as_ref());
+                let is_retired = RETIRED_KEYS.contains(&(section.get_ref().as_ref(), key.get_ref().as_ref()));
                 if !known.contains(&key.get_ref().as_ref()) && !is_retired {
                     let text = unknown_key(section.get_ref(), key.get_ref(), &known);
                     return Err(self.at(key.span().start, &text));

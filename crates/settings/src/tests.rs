@@ -47,6 +47,7 @@ fn the_retired_keys_change_nothing() {
         assert_ne!(text, THREE);
         assert_eq!(Config::from_text("a", &text).expect("valid").cluster, plain.cluster);
     }
+    assert_eq!(Config::from_text("a", &format!("{THREE}\n[limits]\ndelegate_max = 0")).expect("valid"), plain);
 }
 
 #[test]
@@ -268,7 +269,6 @@ fn a_character_that_only_looks_right_is_named() {
 #[test]
 fn a_long_or_misplaced_wait_of_bundles_is_refused_with_advice() {
     assert!(with("[timeouts]\nbundle_wait = '1s'").contains("100ms or less"));
-    assert!(with("[limits]\ndelegate_max = 33").contains("choose 0 to 32"));
-    assert!(with("[limits]\ndelegate_max = -1").contains("expected a whole number that is not negative"));
+    assert!(with("[limits]\nbundle_max = -1").contains("expected a whole number that is not negative"));
     assert!(with("[limits]\nbundle_wait = '1ms'").contains("it belongs to [timeouts]"));
 }

@@ -323,9 +323,6 @@ impl Config {
         if !(1..=protocol::bundle::MEMBERS_MAX).contains(&limits.bundle_max) {
             return Err(Problem::new("limits", "bundle_max", "choose 1 to 32"));
         }
-        if limits.delegate_max > protocol::bundle::MEMBERS_MAX {
-            return Err(Problem::new("limits", "delegate_max", "choose 0 to 32"));
-        }
         at_least_one("limits", "txn_keys_max", limits.txn_keys_max)?;
         if limits.txn_max < 1 << 10 || limits.txn_max > TXN_MAX.max(self.peer_port.queue_max / 2) {
             let text = "choose 1KiB to 16MiB, or to half of [peer_port] queue_max if that is more";

@@ -137,10 +137,6 @@ impl Search {
             Mutant::SplitIgnoresLinks | Mutant::SplitKeyReadAgain => {
                 (Swarm, None, 2000, &["I10", "I16", "I19", "T-DSG", "T-CONV"])
             }
-            Mutant::WithdrawalClosesNothing
-            | Mutant::WithdrawsFromOneReplica
-            | Mutant::DelegateRunsCopies
-            | Mutant::DelegateIgnoresRestart => (Swarm, Some(Layout::SixDisjoint), 100_000, &["T-DSG"]),
             Mutant::AppliedRivalIgnored | Mutant::UnfinishedRivalIgnored | Mutant::RestartKeepsRivals => {
                 (Storm, None, 10_000, &["T-RESEND"])
             }
@@ -268,8 +264,7 @@ impl Search {
             )),
             has_feed: self.checkers == ["T-FEED"],
             has_bundles: Some(
-                mutant.is_of_delegation()
-                    || matches!(
+                matches!(
                         mutant,
                         Mutant::BundleRetriedWhole
                             | Mutant::OutdatedEntryLosesNewWrites

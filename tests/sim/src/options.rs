@@ -163,7 +163,7 @@ pub struct Options {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_busy_workers: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_delegates: bool,
+    pub(crate) has_wide_bundles: bool,
     /// Whether messages and deltas pass through their encodings, and outcomes refer to their bodies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_encodings: bool,
@@ -422,7 +422,7 @@ impl Options {
             has_bundles: false,
             has_old_bundles: false,
             has_busy_workers: false,
-            has_delegates: false,
+            has_wide_bundles: false,
             has_encodings: false,
             has_programs: false,
             has_regions: false,

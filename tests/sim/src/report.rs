@@ -58,8 +58,6 @@ impl Counters {
         let reads = reads.into_iter().chain([
             "Bundle",
             "Unbundled",
-            "Delegated",
-            "Withdrawal",
             "ephemeral read in a bundle",
             "cql members share a key",
             "bundle waits for members",

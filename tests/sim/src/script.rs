@@ -77,8 +77,6 @@ pub struct Setting {
     pub is_privileged: bool,
     /// A coordinator runs one transaction per key at a time, and bundles those that have waited for it.
     pub has_bundles: bool,
-    /// Workers count as busy, and delegate their bundles across replica sets.
-    pub has_delegates: bool,
     /// Whether load shedding starts at a backlog of two or three transactions.
     pub sheds: bool,
     /// Whether replicas capture all writes.
@@ -110,7 +108,6 @@ impl Default for Setting {
             is_fast: true,
             is_privileged: false,
             has_bundles: false,
-            has_delegates: false,
             sheds: false,
             has_feed: false,
             expire: 1 << 40,
@@ -166,7 +163,7 @@ impl Setting {
             is_eager: false,
             is_ephemeral: true,
             has_bundles: self.has_bundles,
-            has_delegates: self.has_delegates,
+            has_wide_bundles: false,
             sheds: self.sheds,
             has_feed: self.has_feed,
             key_in_flight_max: self.has_bundles.into(),

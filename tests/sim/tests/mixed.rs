@@ -110,10 +110,3 @@ mod exhaustive {
         assert_met(&mixed(&[]), 1..=100, |summary| unmet_pairs(summary, false));
     }
 }
-
-#[test]
-fn delegated_transactions_are_withdrawn_beside_the_other_features() {
-    let expected = ["Delegated", "Withdrawal", "Undelegated"];
-    // Starting with a seed that has them only shortens the search.
-    assert_met(&mixed(&[Feature::Bundles]), [13].into_iter().chain(1..=100), |summary| uncounted(summary, &expected));
-}

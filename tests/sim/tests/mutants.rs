@@ -20,11 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 59] = [
-    Mutant::WithdrawalClosesNothing,
-    Mutant::WithdrawsFromOneReplica,
-    Mutant::DelegateRunsCopies,
-    Mutant::DelegateIgnoresRestart,
+const ONLY_SCRIPTED: [Mutant; 55] = [
     Mutant::LocalReadSkipsComparison,
     Mutant::LocalReadTrustsClock,
     Mutant::AnyReplicaRulesOutBundle,

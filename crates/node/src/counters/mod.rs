@@ -187,7 +187,7 @@ impl Counters {
         *self.notes.borrow_mut().entry(note).or_default() += 1;
         if !matches!(
             note,
-            Note::PathTaken(_) | Note::Bundle | Note::Bundled | Note::Delegated | Note::EarlyRead | Note::NearRead
+            Note::PathTaken(_) | Note::Bundle | Note::Bundled | Note::EarlyRead | Note::NearRead
         ) {
             debug!(?note, "coordination");
         }
@@ -265,9 +265,6 @@ impl Counters {
             bundled: of(Note::Bundled),
             unbundled: of(Note::Unbundled),
             bundles_split: of(Note::BundleSplit),
-            delegated: of(Note::Delegated),
-            withdrawals: of(Note::Withdrawal),
-            undelegated: of(Note::Undelegated),
             early_reads: of(Note::EarlyRead),
             near_reads: of(Note::NearRead),
             bad_messages: self.bad_messages.get(),
@@ -309,12 +306,6 @@ pub struct ProtocolCounts {
     pub unbundled: u64,
     /// The bundles of which some members executed while others waited.
     pub bundles_split: u64,
-    /// Client transactions that were passed to a delegate.
-    pub delegated: u64,
-    /// Rounds that asked the replicas about one of those, because its delegate was late.
-    pub withdrawals: u64,
-    /// Delegated transactions that had no effect there, and ran at their origin.
-    pub undelegated: u64,
     /// Client transactions that have got remote data without a read round.
     pub early_reads: u64,
     /// Reads of programs that the nearest replicas served without a quorum.
@@ -345,9 +336,6 @@ impl std::ops::Add for ProtocolCounts {
             bundled: self.bundled + other.bundled,
             unbundled: self.unbundled + other.unbundled,
             bundles_split: self.bundles_split + other.bundles_split,
-            delegated: self.delegated + other.delegated,
-            withdrawals: self.withdrawals + other.withdrawals,
-            undelegated: self.undelegated + other.undelegated,
             early_reads: self.early_reads + other.early_reads,
             near_reads: self.near_reads + other.near_reads,
             bad_messages: self.bad_messages + other.bad_messages,

@@ -203,13 +203,6 @@ fn add_coordination(list: &mut List, snapshot: &Snapshot) {
     );
     list.counter("accordd_unbundled_total", figures.unbundled, "members of bundles that ran again alone");
     list.counter("accordd_bundles_split_total", figures.bundles_split, "times that a bundle went on without some keys");
-    list.counter("accordd_delegated_total", figures.delegated, "client transactions that were passed to another node");
-    list.counter(
-        "accordd_withdrawals_total",
-        figures.withdrawals,
-        "searches for a delegated transaction that was late",
-    );
-    list.counter("accordd_undelegated_total", figures.undelegated, "delegated transactions that ran here after all");
     list.counter("accordd_early_reads_total", figures.early_reads, "transactions that read remote keys in one round");
     list.counter("accordd_bad_messages_total", figures.bad_messages, "peer messages that could not be decoded");
     list.counter(

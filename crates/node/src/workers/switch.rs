@@ -27,7 +27,6 @@ use protocol::{
 };
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use tokio::sync::watch;
 use transport::{Link, SendError};
@@ -248,16 +247,8 @@ impl Switch {
             Message::InformDurable(inform) => {
                 self.to_stores.push_to_all(|| StoreInput::InformDurable(inform.clone()));
             }
-            Message::Delegate(request) => {
-                let is_refusing = self.context.workers.is_stopping.load(Ordering::Relaxed)
-                    || self.context.admission.refuses_client(TxnKind::Write).is_some();
-                self.tell_coordinator(CoordinatorInput::Delegate { request, is_refusing });
-            }
-            Message::InformDelegated(inform) => {
-                for result in inform.results {
-                    self.tell_coordinator(CoordinatorInput::DelegatedResult(result));
-                }
-            }
+            Message::Delegate(request) => self.tell_coordinator(CoordinatorInput::Delegate(request)),
+            Message::InformDelegated(_) => {}
             Message::InformTraced(session) => self.context.port.add_remote_trace(session),
         }
     }

@@ -1,6 +1,6 @@
-//! Messages with which a node has another one coordinate its transactions. They need cluster version 6.
+//! Messages with which a node of the previous release has another one coordinate its transactions.
 //!
-//! `coordinator/src/machine/delegation/mod.rs` has the protocol.
+//! This release only answers them: see `coordinator/src/machine/delegation.rs`.
 
 use crate::bytes::Blob;
 use crate::id::NodeId;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct Delegate {
     /// Selects the receiver's worker. It is the same for all transactions that can share a bundle.
     pub class: u32,
-    /// When the members' leases end.
+    /// The members' deadline.
     pub end: Hlc,
     /// The transactions.
     pub members: Vec<DelegatedTxn>,
@@ -23,8 +23,8 @@ pub struct Delegate {
 /// A client's transaction on its way to a delegate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DelegatedTxn {
-    /// Names its lease, and has the origin and the epoch.
-    pub lease: TxnId,
+    /// Names the transaction and its origin. The transaction takes effect only after the time of this id.
+    pub deadline_id: TxnId,
     /// Whether it may write.
     pub is_write: bool,
     /// Every key that it reads or writes.
@@ -43,9 +43,9 @@ pub struct InformDelegated {
 /// How a transaction has ended at its delegate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DelegatedResult {
-    /// See [`DelegatedTxn::lease`].
-    pub lease: TxnId,
-    /// `None` if the transaction never takes effect under that lease.
+    /// See [`DelegatedTxn::deadline_id`].
+    pub deadline_id: TxnId,
+    /// `None` if the transaction never takes effect at the delegate.
     pub applied: Option<AppliedMember>,
 }
 
@@ -64,21 +64,21 @@ pub struct AppliedMember {
     pub result: Blob,
 }
 
-/// Makes a replica vote for no time inside a lease any more, and asks whether it knows a bundle with that lease. The
-/// request has the id of the lease, and one key of the transaction.
+/// Makes a replica vote for no time before a delegated transaction's deadline any more, and asks whether it knows a bundle
+/// with that transaction. The request has the deadline id, and one key of the transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Withdraw {
     /// The coordinator of that bundle.
     pub delegate: NodeId,
-    /// The bundle has a higher id than this. It is that of the lease, until the replica has searched a part.
+    /// The bundle has a higher id than this. It is the deadline id, until the replica has searched a part.
     pub after: TxnId,
-    /// When the lease ends.
+    /// The deadline.
     pub end: Hlc,
 }
 
 /// The reply to [`Withdraw`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Withdrawn {
-    /// The id of the member that has the lease, if the replica knows its bundle.
+    /// The id of the member, if the replica knows its bundle.
     pub member: Option<TxnId>,
 }

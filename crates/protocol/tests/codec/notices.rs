@@ -3,7 +3,7 @@
 use super::*;
 
 pub(super) fn samples() -> [Message; 3] {
-    let member = DelegatedTxn { lease: id(20), is_write: true, keys: vec![key(1), key(2)], body: txn().body };
+    let member = DelegatedTxn { deadline_id: id(20), is_write: true, keys: vec![key(1), key(2)], body: txn().body };
     let applied = AppliedMember {
         txn_id: id(21),
         at: id(21).as_timestamp(),
@@ -11,7 +11,7 @@ pub(super) fn samples() -> [Message; 3] {
         waits: Waits { queue: Micros(3), dependencies: Micros(4) },
         result: txn().body,
     };
-    let results = [Some(applied), None].map(|applied| DelegatedResult { lease: id(20), applied }).into();
+    let results = [Some(applied), None].map(|applied| DelegatedResult { deadline_id: id(20), applied }).into();
     [
         Message::InformTraced(traced()),
         Message::Delegate(Delegate { class: 7, end: Hlc(30), members: vec![member] }),

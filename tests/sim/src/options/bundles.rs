@@ -5,7 +5,7 @@ use crate::checker::Rng;
 use crate::faults::{Fault, FaultClass, Planned, Tail};
 use crate::layout::Layout;
 use crate::world::stream;
-use protocol::{Mutant, NodeId};
+use protocol::NodeId;
 
 /// Percentages of the runs without an island, and of those with one.
 const BUNDLES_PERCENT: u32 = 90;
@@ -16,8 +16,8 @@ const OLD_PERCENT: u32 = 10;
 /// Of those too: the runs with busy workers, and those that encode their messages and deltas.
 const BUSY_PERCENT: u32 = 20;
 const ENCODINGS_PERCENT: u32 = 10;
-/// Of those too: the runs with delegates. Only a transaction across replica sets has one.
-const DELEGATES_PERCENT: u32 = 30;
+/// Of those too: the runs in which busy workers bundle many transactions across replica sets.
+const WIDE_PERCENT: u32 = 30;
 /// Of the transactions in such a run: those with several keys, at least.
 const SPANNING_PERCENT: u32 = 80;
 /// Of the storms with bundles whose two shards have different replicas.
@@ -58,9 +58,9 @@ impl Options {
         self.has_old_bundles = !self.has_holds && rng.percent(OLD_PERCENT);
         self.has_busy_workers = rng.percent(BUSY_PERCENT);
         self.has_encodings = rng.percent(ENCODINGS_PERCENT);
-        self.has_delegates = overrides.mutant.map_or(rng.percent(DELEGATES_PERCENT), Mutant::is_of_delegation);
-        // A shard with one replica has no delegates, and the generator may have ruled out transactions across it.
-        if self.has_delegates && self.layout != Layout::PairAndSingle {
+        self.has_wide_bundles = overrides.mutant.is_none() && rng.percent(WIDE_PERCENT);
+        // The generator may have ruled out transactions across a shard with one replica.
+        if self.has_wide_bundles && self.layout != Layout::PairAndSingle {
             self.multi_percent = self.multi_percent.max(SPANNING_PERCENT);
             self.txn_count = self.txn_count.max(3 * self.client_count);
         }
@@ -131,14 +131,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delegates_add_no_transactions_across_a_shard_that_may_be_lost() {
+    fn wide_bundles_add_no_transactions_across_a_shard_that_may_be_lost() {
         let overrides = Overrides {
             generator: Some(Generator::LostDisk),
             layout: Some(Layout::PairAndSingle),
             ..Overrides::default()
         };
         let runs = Vec::from_iter((1..50).map(|seed| Options::of_seed(seed, &overrides)));
-        assert!(runs.iter().any(|options| options.has_delegates));
+        assert!(runs.iter().any(|options| options.has_wide_bundles));
         assert!(runs.iter().all(|options| options.multi_percent == 0));
     }
 }

@@ -76,7 +76,6 @@ impl Options {
             range_keys_min: 1,
             version: if self.has_old_bundles { ClusterVersion::V3 } else { ClusterVersion::LATEST },
             bundle_max: if self.has_bundles { 6 } else { 1 },
-            delegate_max: if self.has_delegates { 4 } else { 0 },
             key_in_flight_max: if self.key_in_flight_max == 0 { usize::MAX } else { self.key_in_flight_max },
             active_max: if self.under_way_max == 0 { usize::MAX } else { self.under_way_max },
             key_waiting_max: if self.sheds { 2 } else { usize::MAX },

@@ -3,12 +3,11 @@
 use super::{Event, TICK, World};
 use crate::workload::Begun;
 use coordinator::{CoordinatorInput, Submission};
-use protocol::bundle::{Bundle, Lease, member_id, split_id};
-use protocol::message::Delegate;
+use protocol::bundle::{Bundle, member_id, split_id};
 use protocol::stamp::Stamp;
 use protocol::{Ballot, Blob, ClientOutcome, NodeId, RequestId, TxnId};
 
-/// In a run with delegates, one of this many requests has a trace.
+/// In a run with wide bundles, one of this many requests has a trace.
 const TRACED_SHARE: u64 = 16;
 
 /// A transaction that was submitted to a node and is not yet answered.
@@ -85,8 +84,7 @@ impl World<'_> {
         let waiting = Waiting { node, incarnation: self.node(node).incarnation, since: self.time };
         self.waiting.insert(request.0 as u32, waiting);
         self.trace.say(self.time, || format!("** op {} {kind:?} at {node}", request.0));
-        // A traced request is never delegated.
-        let is_traced = !self.options.has_delegates || request.0 % TRACED_SHARE == TRACED_SHARE - 1;
+        let is_traced = !self.options.has_wide_bundles || request.0 % TRACED_SHARE == TRACED_SHARE - 1;
         let input = match std::mem::take(&mut self.is_next_near) {
             true => {
                 self.unnamed.allow_near_read();
@@ -119,28 +117,10 @@ impl World<'_> {
     pub(super) fn match_id(&mut self, node: NodeId, id: TxnId, body: &Blob) {
         if let Some(bundle) = Bundle::open(body) {
             for (index, body) in bundle.bodies().enumerate() {
-                let Some(lease) = bundle.lease(index) else {
-                    self.match_id(node, member_id(id, index), body);
-                    continue;
-                };
-                // The origin may have withdrawn the lease, and run the operation under another id.
-                if let Some(number) = self.leases.remove(&lease) {
-                    self.ids.entry(number).or_insert(member_id(id, index));
-                }
+                self.match_id(node, member_id(id, index), body);
             }
         } else if let Some(number) = self.claim(node, id, body) {
             self.ids.insert(number, id);
-        }
-    }
-
-    /// Associates the leases that `node` has issued with their operations.
-    pub(super) fn match_leases(&mut self, node: NodeId, request: &Delegate) {
-        for member in &request.members {
-            let client = self.node(node).worker_for(member.lease).coordinator.request_of(member.lease);
-            // Only the requests of the workload have no flag.
-            if let Some(number) = client.and_then(|client| u32::try_from(client.0).ok()) {
-                self.leases.insert(Lease::new(member.lease, request.end), number);
-            }
         }
     }
 

@@ -72,16 +72,8 @@ impl World<'_> {
                     self.give_store(to, StoreId(store), StoreInput::InformDurable(inform.clone()));
                 }
             }
-            Message::Delegate(request) => {
-                self.give_coordinator(to, CoordinatorInput::Delegate { request, is_refusing: false });
-            }
-            Message::InformDelegated(inform) => {
-                for result in inform.results {
-                    self.give_coordinator(to, CoordinatorInput::DelegatedResult(result));
-                }
-            }
-            // Simulated clients do not create tracing sessions.
-            Message::InformTraced(_) => {}
+            // Simulated clients do not create tracing sessions, and no simulated node delegates.
+            Message::InformTraced(_) | Message::Delegate(_) | Message::InformDelegated(_) => {}
         }
     }
 

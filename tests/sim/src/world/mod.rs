@@ -128,8 +128,6 @@ pub(crate) struct World<'a> {
     /// Whether the next operation that begins may be a near read.
     is_next_near: bool,
     unnamed: unnamed::Unnamed,
-    /// The operation of each lease that no bundle has yet.
-    leases: BTreeMap<protocol::bundle::Lease, u32>,
     /// Every message sent, for scripts.
     pub(crate) sent: Option<Vec<Sent>>,
     pub(crate) tape: Tape,
@@ -217,7 +215,6 @@ impl<'a> World<'a> {
             waiting: BTreeMap::new(),
             is_next_near: false,
             unnamed: unnamed::Unnamed::default(),
-            leases: BTreeMap::new(),
             sent: None,
             tape,
             begun: BTreeMap::new(),

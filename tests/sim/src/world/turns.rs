@@ -129,7 +129,7 @@ impl World<'_> {
             now.wall = now.wall.min(Micros(self.node(node).clock.highest().0));
         }
         // Such a worker is idle for a quarter of the time.
-        let is_busy = self.options.has_delegates || (self.options.has_busy_workers && time / TICK % 200 < 150);
+        let is_busy = self.options.has_wide_bundles || (self.options.has_busy_workers && time / TICK % 200 < 150);
         let state = &mut self.node(node).workers[worker];
         state.coordinator.observe_load(Micros(is_busy.into()), Micros(1));
         state.coordinator.turn(now, &state.clock, inbox, &mut effects);
@@ -203,9 +203,6 @@ impl World<'_> {
 
     /// Sends to the recipients in a random rotation. The coordination may be killed between any two sends.
     pub(super) fn send_all(&mut self, node: NodeId, to: &NodeSet, message: &Message) {
-        if let Message::Delegate(request) = message {
-            self.match_leases(node, request);
-        }
         if let Message::Request(request) = message {
             if matches!(request.verb, Verb::Apply(_)) && request.verb.ballot().is_zero() {
                 self.counters.add("executed live", 1);

@@ -3,12 +3,12 @@
 use crate::scripted::kit::INJECTED;
 use crate::scripted::snapshots::*;
 use crate::scripted::{bundles::*, clocks::*, feed::*, load::*, lost_disk::*, reads::*, recovery::*, votes::*};
-use crate::scripted::{delegation::*, distances::*, early_reads::*, resends::*, shared_records::*};
+use crate::scripted::{distances::*, early_reads::*, resends::*, shared_records::*};
 use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 82] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 78] = [
     (answered_write_with_first_voters_survives_the_loss_of_any_minority, Mutant::FirstVotersUnconfirmed),
     (recovery_does_not_revive_an_attempt_that_a_minority_has_voted_for, Mutant::StampedWriteTakesFastQuorum),
     (attempt_from_a_frozen_node_does_not_undo_a_newer_write, Mutant::AppliedRivalIgnored),
@@ -16,10 +16,6 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 82] = [
     (resent_transfer_is_applied_once, Mutant::UnfinishedRivalIgnored),
     (restarted_replicas_refuse_an_attempt_from_before, Mutant::RestartKeepsRivals),
     (restarted_replica_holds_a_newer_write_for_an_unfinished_one, Mutant::UnfinishedRivalIgnored),
-    (late_bundle_has_no_effect_after_the_withdrawal, Mutant::WithdrawalClosesNothing),
-    (replica_that_missed_the_bundle_does_not_end_the_search, Mutant::WithdrawsFromOneReplica),
-    (copies_of_a_request_run_once, Mutant::DelegateRunsCopies),
-    (copy_of_a_request_does_not_run_after_a_restart, Mutant::DelegateIgnoresRestart),
     (write_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (bundle_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),
     (ephemeral_read_after_a_stall_has_the_present_time, Mutant::IdFromStaleReservation),

@@ -6,7 +6,6 @@ mod bundles;
 mod catch_up;
 mod clocks;
 mod compaction;
-mod delegation;
 mod distances;
 mod early_reads;
 mod feed;
