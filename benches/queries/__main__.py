@@ -13,7 +13,6 @@ from pathlib import Path
 
 from benches import markdown
 from benches.compare.cli import integer, report_errors
-from tests.differential.wire import ServerError
 from tests.launcher import Sandbox
 
 from .cases import DIMENSION, SEARCHES, Case, cases, random_vectors, stored_vectors, tables
@@ -74,15 +73,9 @@ async def measure(args: argparse.Namespace) -> None:
         holders: dict[str, list[Server]] = {name: [] for name in used}
         for table in tables(args.scale, vectors):
             for server in servers if table.name in used else []:
-                try:
-                    if server.supports(table):
-                        await server.load(table)
-                        holders[table.name].append(server)
-                except ServerError as error:
-                    # An earlier build may lack the option.
-                    if not table.index_options or server is servers[0]:
-                        raise
-                    print(f"{server.name} has no table {table.name}: {error}")
+                if server.supports(table):
+                    await server.load(table)
+                    holders[table.name].append(server)
         for server in servers:
             server.settle()
         print(markdown.head("CPU time in ms", "Rows", *(server.name for server in servers)))

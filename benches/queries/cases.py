@@ -23,7 +23,6 @@ class Table(NamedTuple):
     rows: Callable[[], Iterator[Row]]
     sql_columns: str | None = None
     indexes: Sequence[str] = ()
-    index_options: str = ""
     # CQL that runs after the load, and the same in SQL.
     changes: Sequence[str] = ()
     sql_changes: Sequence[str] = ()
@@ -116,7 +115,6 @@ def tables(scale: float, vectors: list[bytes]) -> list[Table]:
         ),
         Table("orders", order_columns, "tenant, id", order_rows, order_columns, ["total"]),
         notes,
-        notes._replace(name="rough_notes", index_options="{'approximate': 'true'}"),
         Table("inbox", message_columns, "box, id", message_rows, message_columns),
         Table(
             "queue",
@@ -172,5 +170,4 @@ def cases(vectors: list[bytes]) -> list[Case]:
         case("a column beside a large map", "profiles", "SELECT name FROM {} WHERE id = 1"),
         case("a write beside it", "profiles", "UPDATE {} SET name = 'ann' WHERE id = 1"),
         Case("10 nearest vectors", "notes", searches, has_recall=True),
-        Case("the same, approximate", "rough_notes", searches, has_recall=True),
     ]

@@ -79,9 +79,6 @@ class CqlServer:
     def supports(self, table: Table) -> bool:
         return True
 
-    def index_options(self, table: Table) -> str:
-        return table.index_options and f"WITH OPTIONS = {table.index_options}"
-
     async def prepare(self, text: str, table: str) -> bytes:
         head, _ = await self.connection.prepare(sized(text.replace("{}", f"k.{table}", 1).encode()))
         return head
@@ -91,7 +88,7 @@ class CqlServer:
         await query(f"CREATE KEYSPACE IF NOT EXISTS k {replication(len(self.pids))}")
         await query(f"CREATE TABLE {name} ({table.columns}, PRIMARY KEY ({table.key})) {self.table_options}")
         for column in table.indexes:
-            await query(f"CREATE INDEX ON {name} ({column}) USING 'sai' {self.index_options(table)}")
+            await query(f"CREATE INDEX ON {name} ({column}) USING 'sai'")
         width = len(next(table.rows()))
         names = [column.split()[0] for column in table.columns.split(", ")][:width]
         insert = await self.prepare(
@@ -144,12 +141,6 @@ async def start_accordd(stack: ExitStack, binary: Path, nodes: int, mode: str, p
     return CqlServer(str(binary), connection, pids, f"WITH transactional_mode = '{mode}'", page_size)
 
 
-class Cassandra(CqlServer):
-    """With ordinary tables. Its vector index is always approximate."""
-
-    def supports(self, table: Table) -> bool:
-        return not table.index_options
-
 
 async def start_cassandra(stack: ExitStack, folder: Path, nodes: int, page_size: int) -> CqlServer:
     hosts = [f"127.0.{cassandra.NET}.{node}" for node in range(1, nodes + 1)]
@@ -158,7 +149,7 @@ async def start_cassandra(stack: ExitStack, folder: Path, nodes: int, page_size:
     env = os.environ | {"REQUEST_TIMEOUT": "120s", "EXTRA": CASSANDRA_SETTINGS}
     subprocess.run([cassandra.TOOL, "up", folder, str(cassandra.NET), str(nodes)], env=env, check=True)
     pids = [int(file.read_text()) for file in folder.glob("*.pid")]
-    return Cassandra(cassandra.Cassandra.name, await Connection.open(contacts[0]), pids, "", page_size)
+    return CqlServer(cassandra.Cassandra.name, await Connection.open(contacts[0]), pids, "", page_size)
 
 
 def sql_text(value: Value) -> str:

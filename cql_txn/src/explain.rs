@@ -141,11 +141,10 @@ impl Explainer<'_> {
                 .push(("filter", Vec::from_iter(filters.iter().map(|filter| test_of(table, filter))).join(" AND ")));
         }
         let form = template.shape.as_ref().map(|shape| &shape.form);
-        if let Some(nearest) = form.and_then(|form| form.nearest.as_ref()) {
-            let search = match (&template.scan, nearest.is_approximate) {
-                (None, _) => "exact vector search of all rows",
-                (Some(_), false) => "exact vector search, which skips rows by the codes of the vector index",
-                (Some(_), true) => "approximate vector search, which skips rows by the codes of the vector index",
+        if form.is_some_and(|form| form.nearest.is_some()) {
+            let search = match template.scan {
+                None => "exact vector search of all rows",
+                Some(_) => "exact vector search, which skips rows by the codes of the vector index",
             };
             properties.push(("order", search.to_owned()));
         } else if form.is_some_and(|form| !form.order.is_empty()) {

@@ -30,9 +30,9 @@ pub(crate) struct Ranking {
     pub(crate) count: u32,
     /// The bits of a score that `count` earlier rows have exceeded, if any have.
     pub(crate) floor: Option<u32>,
-    /// Whether a replica may miss some of the nearest rows. It needs cluster version 6.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_approximate: bool,
+    /// Only a coordinator of the previous release sets it, to allow a search that misses rows.
+    #[serde(default, skip_serializing)]
+    pub(crate) _may_miss: bool,
 }
 
 impl Ranking {
@@ -54,8 +54,7 @@ impl Ranking {
         let vector =
             Vec::from_iter(self.vector.as_chunks().0.iter().map(|bytes| f64::from(f32::from_be_bytes(*bytes))));
         let own_length = vector.iter().map(|element| element * element).sum::<f64>().sqrt();
-        // An approximate search has only estimates, which may be below the floor although the rank is not.
-        let floor = self.floor.filter(|_| !self.is_approximate).map(f32::from_bits);
+        let floor = self.floor.map(f32::from_bits);
         let similarity = self.similarity;
         let rank_max = move |product_max, length| {
             let rank = similarity.rank_max(product_max, [length, own_length])?;
@@ -65,7 +64,6 @@ impl Ranking {
             column,
             vector,
             count: self.count as usize,
-            is_approximate: self.is_approximate,
             vector_in: |entry, column| stored_values(entry, column).next().map(|(_, value)| value),
             rank_max: Box::new(rank_max),
         }

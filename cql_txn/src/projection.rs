@@ -64,7 +64,6 @@ pub(crate) struct Form {
 pub(crate) struct Nearest {
     pub(crate) position: usize,
     pub(crate) similarity: Similarity,
-    pub(crate) is_approximate: bool,
     pub(crate) vector: Expr,
     pub(crate) at: At,
 }
@@ -141,8 +140,8 @@ impl Nearest {
             .filter(|vector| is_finite_vector(vector))
             .ok_or_else(|| invalid("ANN OF needs a vector of finite numbers that is not null".to_owned()))?;
         self.similarity.check(&vector).map_err(invalid)?;
-        let Self { position, similarity, is_approximate, .. } = *self;
-        Ok(Ranking { position, similarity, vector: vector.into_owned(), count, floor: None, is_approximate })
+        let Self { position, similarity, .. } = *self;
+        Ok(Ranking { position, similarity, vector: vector.into_owned(), count, floor: None, _may_miss: false })
     }
 }
 

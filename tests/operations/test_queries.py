@@ -223,9 +223,7 @@ class VectorTest(DriverTest):
             for table, name in itertools.product(MODES, SIMILARITIES):
                 for where, kinds in [("", (0, 1)), ("WHERE kind = 1", (1,))]:
                     self.assertEqual([p for (p,) in self.rows(search(table, name, where))], nearest(name, kinds), name)
-            found = [p for (p,) in self.rows(search("t", "rough"))]
-            self.assertEqual(found[0], nearest("cosine")[0])
-            self.assertGreaterEqual(len(set(found) & set(nearest("cosine"))), 8)
+            self.assertEqual([p for (p,) in self.rows(search("t", "rough"))], nearest("cosine"))
 
         check()
         for name in indexes:

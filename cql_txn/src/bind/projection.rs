@@ -14,9 +14,6 @@ use cql_syntax::ast::{Function, Name, Select, Selector, Term, TermKind};
 use cql_value::error::Error;
 use cql_value::{Type, is_number, quote_name};
 
-/// A search of shorter vectors is always exact, because one bit for each element says too little about them.
-const APPROXIMATE_DIMENSION_MIN: usize = 128;
-
 impl Binder<'_> {
     fn form(&mut self) -> &mut Form {
         &mut self.template.shape.get_or_insert_default().form
@@ -84,7 +81,7 @@ impl Binder<'_> {
             return invalid(format!("ANN OF needs a vector of floats, but column {} has type {found}", name.text));
         }
         let mut indexes = of.indexes.iter().filter(|index| index.column == column.id);
-        let Some((index, similarity)) = indexes.find_map(|index| Some((index, index.similarity(of)?))) else {
+        let Some(similarity) = indexes.find_map(|index| index.similarity(of)) else {
             let column = quote_name(&name.text);
             return invalid(format!(
                 "ANN OF needs a vector of floats with an index; run CREATE INDEX ON {} ({column}) USING 'sai'",
@@ -104,10 +101,8 @@ impl Binder<'_> {
             return Err(Error::server("internal error: a column was not bound as an input"));
         };
         let spec = self.tables[table].spec(column);
-        let is_long = matches!(spec.ty, Type::Vector(_, dimension) if dimension as usize >= APPROXIMATE_DIMENSION_MIN);
-        let is_approximate = index.is_approximate() && is_long;
         let vector = self.source_of(spec, vector)?.into();
-        self.form().nearest = Some(Nearest { position, similarity, is_approximate, vector, at: name.at });
+        self.form().nearest = Some(Nearest { position, similarity, vector, at: name.at });
         Ok(())
     }
 

@@ -11,12 +11,9 @@ use std::collections::BTreeMap;
 /// The option of a vector index that names its measure.
 pub const SIMILARITY_FUNCTION: &str = "similarity_function";
 
-/// The option of a vector index that allows a search to miss some of the nearest rows. Requires cluster version 6.
-pub(crate) const APPROXIMATE: &str = "approximate";
-
-/// The options that tune Cassandra's graph of vectors. They have no effect.
-pub const VECTOR_TUNING: [&str; 4] =
-    ["maximum_node_connections", "construction_beam_width", "optimize_for", "source_model"];
+/// The options that tune an approximate vector search. They have no effect.
+pub const VECTOR_TUNING: [&str; 5] =
+    ["approximate", "maximum_node_connections", "construction_beam_width", "optimize_for", "source_model"];
 
 /// A secondary index. Requires cluster version 2.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -51,11 +48,6 @@ impl Index {
         let is_vector = self.class.is_some() && self.column_in(table)?.ty.is_float_vector();
         is_vector
             .then(|| self.options.get(SIMILARITY_FUNCTION).and_then(|name| Similarity::named(name)).unwrap_or_default())
-    }
-
-    /// Whether it is a vector index whose searches may miss some of the nearest rows.
-    pub fn is_approximate(&self) -> bool {
-        self.options.get(APPROXIMATE).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// How the index normalises text.

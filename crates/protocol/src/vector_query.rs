@@ -9,8 +9,6 @@ pub struct VectorQuery {
     pub vector: Vec<f64>,
     /// The number of rows that the search returns.
     pub count: usize,
-    /// Whether the search may miss some of the nearest rows.
-    pub is_approximate: bool,
     /// Finds the big-endian floats of a column in the value of a row's entry, even if they are deleted or expired.
     pub vector_in: fn(&[u8], u16) -> Option<&[u8]>,
     /// An upper bound of the rank, given one of the product, and the length. `None` if no such row is wanted.

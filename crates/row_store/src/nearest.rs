@@ -23,12 +23,6 @@ const CANDIDATES_PER_ROW: usize = 4;
 /// Reading one row by its key costs about as much as stepping through this many.
 const STEPS_PER_READ: usize = 8;
 
-/// An approximate search ranks this many times the rows that it returns. The codes of vectors with up to
-/// [`SHORT_ELEMENTS_MAX`] elements have fewer bits and so larger errors, which takes twice as many.
-const OVERSAMPLING: usize = 8;
-const SHORT_ELEMENTS_MAX: usize = 256;
-const RANKED_MIN: usize = 32;
-
 /// The cost of comparing one code, in the unit of [`RangeRead::COST_MAX`].
 const CODE_COST: u64 = 16;
 
@@ -110,19 +104,16 @@ impl Search<'_> {
     /// The best rows of `span` in key order; `None` if reading all of them is the better way.
     pub(crate) fn nearest(&mut self, span: &Span, reader: &mut dyn RangeReader) -> Result<Option<Vec<Found>>, Error> {
         let query = self.coder.query;
-        let oversampling = if query.vector.len() <= SHORT_ELEMENTS_MAX { 2 * OVERSAMPLING } else { OVERSAMPLING };
-        let enough = if query.is_approximate { RANKED_MIN.max(oversampling * query.count) } else { query.count };
-        let Candidates { kept, dropped, buffered, offered, .. } = self.candidates(span, enough)?;
-        let reads_max = CANDIDATES_PER_ROW * (enough + 16) + offered / STEPS_PER_READ;
+        let Candidates { kept, dropped, buffered, offered, .. } = self.candidates(span)?;
+        let reads_max = CANDIDATES_PER_ROW * (query.count + 16) + offered / STEPS_PER_READ;
         let mut candidates = BinaryHeap::from(kept);
         let mut read = BTreeSet::new();
         let mut best: Vec<Found> = Vec::new();
-        let mut selected = 0;
         loop {
             let next = candidates.pop();
             let Some(bound) = next.as_ref().map(|next| next.bound).or(dropped) else { break };
             // A row with an equal rank may still win, by its key.
-            if selected >= enough && (query.is_approximate || bound < best[query.count - 1].rank) {
+            if best.get(query.count - 1).is_some_and(|last| bound < last.rank) {
                 break;
             }
             let Some(Candidate { source, row, .. }) = next.filter(|_| read.len() < reads_max) else { return Ok(None) };
@@ -137,7 +128,6 @@ impl Search<'_> {
                 Ranked::Rejected => continue,
                 Ranked::Unknown => return Ok(None),
             };
-            selected += 1;
             let place = best.partition_point(|other| other.rank > rank || other.rank == rank && other.stored < stored);
             best.insert(place, Found { key, entries, stored, rank });
             best.truncate(query.count);
@@ -149,8 +139,8 @@ impl Search<'_> {
         Ok(Some(best))
     }
 
-    fn candidates(&mut self, span: &Span, enough: usize) -> Result<Candidates, Error> {
-        let kept_min = CANDIDATES.get() + CANDIDATES_PER_ROW * enough;
+    fn candidates(&mut self, span: &Span) -> Result<Candidates, Error> {
+        let kept_min = CANDIDATES.get() + CANDIDATES_PER_ROW * self.coder.query.count;
         let mut all = Candidates { kept: Vec::new(), kept_min, dropped: None, buffered: Vec::new(), offered: 0 };
         for (source, codes) in self.codes.iter().enumerate() {
             let rows = codes.rows_in(span);

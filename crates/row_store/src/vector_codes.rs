@@ -1,14 +1,11 @@
 //! Short codes of the vectors in stored rows, from which a search learns which rows are worth reading.
 //!
-//! An exact search rounds each element to 8 bits, and keeps the length of the rounding error. By the Cauchy-Schwarz
-//! inequality, that bounds the error of a dot product. An approximate search keeps only the sign of each element after a
-//! fixed random rotation. The share of the signs that differ estimates the angle between two vectors.
+//! A code has each element rounded to 8 bits, and the length of the rounding error. By the Cauchy-Schwarz inequality, that
+//! bounds the error of a dot product.
 
 use crate::{Error, key};
 use protocol::{HEADER, Span, VectorQuery, paranoid};
-use simsimd::{BinarySimilarity, SpatialSimilarity};
-use std::f64::consts::PI;
-use xxhash_rust::xxh3::xxh3_64;
+use simsimd::SpatialSimilarity;
 
 /// The relative error that a bound allows for the rounding of 64-bit floats, which is far smaller.
 const SLACK: f64 = 1e-9;
@@ -18,10 +15,8 @@ const SLACK: f64 = 1e-9;
 pub struct VectorCodes {
     keys: Vec<u8>,
     rows: Vec<CodedRow>,
-    /// The elements of all rows, for an exact search.
+    /// The elements of all rows.
     rounded: Vec<i8>,
-    /// The bits of all rows, for an approximate search.
-    signs: Vec<u8>,
 }
 
 #[derive(Clone, Copy)]
@@ -40,23 +35,18 @@ pub(crate) struct Coder<'q> {
     pub(crate) query: &'q VectorQuery,
     /// The code of the query's vector.
     own: VectorCodes,
-    /// For an approximate search: the factor of each element before the rotation, and the cosine for each number of
-    /// differing signs.
-    flips: Vec<f64>,
-    cosines: Vec<f64>,
 }
 
 impl VectorCodes {
     /// The memory that the codes take, in bytes.
     pub(crate) fn memory(&self) -> usize {
-        self.keys.len() + self.rows.len() * size_of::<CodedRow>() + self.rounded.len() + self.signs.len()
+        self.keys.len() + self.rows.len() * size_of::<CodedRow>() + self.rounded.len()
     }
 
     pub(crate) fn shrink_to_fit(&mut self) {
         self.keys.shrink_to_fit();
         self.rows.shrink_to_fit();
         self.rounded.shrink_to_fit();
-        self.signs.shrink_to_fit();
     }
 
     /// The stored key of a row.
@@ -81,13 +71,7 @@ impl VectorCodes {
 
 impl<'q> Coder<'q> {
     pub(crate) fn new(query: &'q VectorQuery) -> Self {
-        let mut coder = Self { query, own: VectorCodes::default(), flips: Vec::new(), cosines: Vec::new() };
-        if query.is_approximate {
-            let bits = query.vector.len().next_power_of_two().max(64);
-            let flip = |index: usize| if xxh3_64(&(index as u64).to_be_bytes()) & 1 == 0 { 1.0 } else { -1.0 };
-            coder.flips.extend((0..bits).map(flip));
-            coder.cosines.extend((0..=bits).map(|differing| (PI * differing as f64 / bits as f64).cos()));
-        }
+        let coder = Self { query, own: VectorCodes::default() };
         let mut own = VectorCodes::default();
         coder.push(&mut own, &[], query.vector.clone());
         Self { own, ..coder }
@@ -120,57 +104,28 @@ impl<'q> Coder<'q> {
     fn push(&self, codes: &mut VectorCodes, stored: &[u8], mut elements: Vec<f64>) {
         codes.keys.extend_from_slice(stored);
         let length = product(&elements, &elements).sqrt();
-        let mut row = CodedRow { key_end: codes.keys.len(), length, scale: 0.0, error: 0.0 };
-        if self.query.is_approximate {
-            self.rotate(&mut elements);
-            let byte_of = |eight: &[f64]| eight.iter().fold(0, |byte, element| byte << 1 | u8::from(*element < 0.0));
-            codes.signs.extend(elements.chunks(8).map(byte_of));
-        } else {
-            row.scale = elements.iter().fold(0.0, |largest: f64, element| largest.max(element.abs())) / 127.0;
-            let steps = row.scale.recip();
-            for element in &mut elements {
-                let rounded = (*element * steps + 0.5f64.copysign(*element)) as i8;
-                codes.rounded.push(rounded);
-                *element -= f64::from(rounded) * row.scale;
-            }
-            row.error = product(&elements, &elements).sqrt();
+        let scale = elements.iter().fold(0.0, |largest: f64, element| largest.max(element.abs())) / 127.0;
+        let steps = scale.recip();
+        for element in &mut elements {
+            let rounded = (*element * steps + 0.5f64.copysign(*element)) as i8;
+            codes.rounded.push(rounded);
+            *element -= f64::from(rounded) * scale;
         }
-        codes.rows.push(row);
+        let error = product(&elements, &elements).sqrt();
+        codes.rows.push(CodedRow { key_end: codes.keys.len(), length, scale, error });
     }
 
-    /// Flips some signs and applies the Walsh-Hadamard transform, which spreads each element over all others.
-    fn rotate(&self, elements: &mut Vec<f64>) {
-        elements.resize(self.flips.len(), 0.0);
-        for (element, flip) in elements.iter_mut().zip(&self.flips) {
-            *element *= flip;
-        }
-        for level in 0..elements.len().ilog2() {
-            for block in elements.chunks_mut(2 << level) {
-                let (lower, upper) = block.split_at_mut(1 << level);
-                for (one, other) in lower.iter_mut().zip(upper) {
-                    (*one, *other) = (*one + *other, *one - *other);
-                }
-            }
-        }
-    }
-
-    /// The highest rank that a row can have, or for an approximate search an estimate. `None` if the row is not wanted.
+    /// The highest rank that a row can have. `None` if the row is not wanted.
     pub(crate) fn rank_max(&self, codes: &VectorCodes, row: usize) -> Option<f64> {
         let CodedRow { length, scale, error, .. } = codes.rows[row];
         let own = self.own.rows[0];
         if !length.is_finite() {
             return Some(f64::INFINITY);
         }
-        let product_max = if self.query.is_approximate {
-            let width = self.own.signs.len();
-            let differing = u8::hamming(&codes.signs[row * width..][..width], &self.own.signs);
-            self.cosines[differing.expect("the codes have one width") as usize] * length * own.length
-        } else {
-            let width = self.own.rounded.len();
-            let steps = i8::dot(&codes.rounded[row * width..][..width], &self.own.rounded);
-            let margin = (length + error) * own.error + (error + SLACK * length) * own.length;
-            steps.expect("the codes have one width") * scale * own.scale + margin
-        };
+        let width = self.own.rounded.len();
+        let steps = i8::dot(&codes.rounded[row * width..][..width], &self.own.rounded);
+        let margin = (length + error) * own.error + (error + SLACK * length) * own.length;
+        let product_max = steps.expect("the codes have one width") * scale * own.scale + margin;
         (self.query.rank_max)(product_max, length)
     }
 
@@ -209,7 +164,6 @@ mod tests {
             column: 0,
             vector: vector.iter().map(|element| f64::from(*element)).collect(),
             count: 1,
-            is_approximate: false,
             vector_in: |value, _| Some(value),
             rank_max: Box::new(|product, _| Some(product)),
         }

@@ -18,7 +18,7 @@ impl Ddl {
         if self.sets_strict() {
             return Some("a strict table");
         }
-        if matches!(self, Self::CreateIndex { options, .. } if options.contains_key(crate::index::APPROXIMATE)) {
+        if matches!(self, Self::CreateIndex { options, .. } if options.contains_key("approximate")) {
             return Some("the index option approximate");
         }
         self.sets_local_reads().then_some("the table option local_reads")

@@ -1,7 +1,6 @@
 //! Resolves CREATE INDEX and DROP INDEX.
 
 use crate::ddl::Ddl;
-use crate::index::APPROXIMATE;
 use crate::resolve::{TABLE_NAME_MAX, check_name, keyspace_of};
 use crate::{SIMILARITY_FUNCTION, Schema, VECTOR_TUNING};
 use cql_syntax::ast::{CreateIndex, DropTable};
@@ -23,11 +22,10 @@ pub(super) fn create(create: &CreateIndex, current: Option<&str>) -> Result<Ddl,
         Some("sasiindex") => return Err(Error::invalid(at, "SASI indexes are not supported; use 'sai'")),
         Some(_) => return Err(Error::config(at, "custom index classes are not supported; use 'sai'")),
     }
-    let is_switch = |name: &str| Analyzer::is_option(name) || name == APPROXIMATE;
     for (name, value) in &create.options {
         match (&**name, &*value.to_ascii_lowercase()) {
-            (name, "true" | "false") if is_switch(name) => {}
-            (name, _) if is_switch(name) => {
+            (name, "true" | "false") if Analyzer::is_option(name) => {}
+            (name, _) if Analyzer::is_option(name) => {
                 return Err(Error::invalid(
                     at,
                     format!("index option {name} must be 'true' or 'false', not '{value}'"),

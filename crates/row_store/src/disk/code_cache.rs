@@ -20,8 +20,8 @@ const READ_BYTES_MAX: usize = 64 << 20;
 /// codes, which costs more than reading the rows. Codes that did not fit are tried again after the same time.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// The id of a file, a table and its column, and whether the codes are those of an approximate search.
-type CodesId = (u64, TableId, u16, bool);
+/// The id of a file, and a table and its column.
+type CodesId = (u64, TableId, u16);
 
 struct Cached {
     /// `None` if the codes could not be built.
@@ -56,7 +56,7 @@ impl CodeCache {
         let mut all = Vec::new();
         let mut read_bytes = 0;
         for file in files {
-            let id = (file.id(), table, query.column, query.is_approximate);
+            let id = (file.id(), table, query.column);
             let codes = match self.get(id) {
                 Some(known) => known,
                 None if read_bytes < READ_BYTES_MAX => self.build(id, file, query, &mut read_bytes)?,
@@ -145,7 +145,7 @@ mod tests {
     fn query(column: u16) -> VectorQuery {
         let vector_in: fn(&[u8], u16) -> Option<&[u8]> = |value, _| Some(value);
         let rank_max = Box::new(|product, _| Some(product));
-        VectorQuery { column, vector: vec![1.0; 100], count: 1, is_approximate: false, vector_in, rank_max }
+        VectorQuery { column, vector: vec![1.0; 100], count: 1, vector_in, rank_max }
     }
 
     #[test]
