@@ -75,6 +75,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "check",
         ],
     ),
+    ("sim_cli", &["sim", "workload"]),
     ("workload", &["protocol", "client", "client_args", "files"]),
     ("fuzz", &["protocol", "auth", "journal", "cql_txn", "cql_server", "transport", "quorum", "settings"]),
     (
@@ -141,7 +142,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "client_args",
             "cql_shell",
             "import",
-            "sim",
             "workload",
             "settings",
             "node",

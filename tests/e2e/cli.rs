@@ -40,6 +40,10 @@ fn accordd(arguments: &[&str]) -> Output {
         .expect("starts")
 }
 
+fn sim(arguments: &[&str]) -> Output {
+    Command::new(crate::e2e::cluster::processes::SIMULATOR).args(arguments).output().expect("starts")
+}
+
 fn out(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -53,8 +57,15 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
+fn sim_names_the_command_that_runs_the_simulator() {
+    let output = accordd(&["sim", "run", "--seeds", "5"]);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(err(&output).ends_with("--bin accordd-sim -- run --seeds 5\n"), "{}", err(&output));
+}
+
+#[test]
 fn usage_errors_exit_with_code_two() {
-    for arguments in [&["frobnicate"][..], &[], &["sim", "replay", "x"], &["keygen"], &["status", "--config"]] {
+    for arguments in [&["frobnicate"][..], &[], &["keygen"], &["status", "--config"]] {
         assert_eq!(accordd(arguments).status.code(), Some(2), "{arguments:?}");
     }
     let usage = accordd(&["workload", "simplebank", "run", "--customers", "2", "--type", "payroll"]);
@@ -144,9 +155,10 @@ fn keygen_out_prints_matching_config_sections() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "simulator"), ignore = "needs --features simulator")]
 fn seed_has_the_same_trace_in_another_process() {
-    let first = accordd(&["sim", "replay", "7"]);
-    let second = accordd(&["sim", "replay", "0x7", "--trace"]);
+    let first = sim(&["replay", "7"]);
+    let second = sim(&["replay", "0x7", "--trace"]);
     let line = |output: &Output| {
         let text = out(output);
         text.lines().find(|line| line.starts_with("seed 7: ")).expect("a summary line").to_owned()
@@ -154,14 +166,15 @@ fn seed_has_the_same_trace_in_another_process() {
     assert_eq!(line(&first), line(&second));
     assert!(out(&second).lines().count() > out(&first).lines().count() + 50, "a trace is printed");
     assert_ne!(line(&first).replace("seed 7", ""), {
-        let other = out(&accordd(&["sim", "replay", "8"]));
+        let other = out(&sim(&["replay", "8"]));
         other.lines().next().expect("a summary line").replace("seed 8", "")
     });
 }
 
 #[test]
+#[cfg_attr(not(feature = "simulator"), ignore = "needs --features simulator")]
 fn sim_run_prints_base_seed_and_counts() {
-    let output = accordd(&["sim", "run", "--from", "1", "--seeds", "5", "--generator", "calm", "--jobs", "1"]);
+    let output = sim(&["run", "--from", "1", "--seeds", "5", "--generator", "calm", "--jobs", "1"]);
     assert!(output.status.success(), "{}", out(&output));
     let printed = out(&output);
     assert!(printed.starts_with("5 seeds from 1") && printed.contains("distinct traces"), "{printed}");
@@ -169,18 +182,19 @@ fn sim_run_prints_base_seed_and_counts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "simulator"), ignore = "needs --features simulator")]
 fn sim_run_reads_a_seed_file_and_reports_its_errors() {
     let scratch = Scratch::new("seeds");
     let path = scratch.0.join("seeds.txt");
     std::fs::write(&path, "# why\n3 generator=calm # a note\n\n0x4\n").expect("written");
-    let output = accordd(&["sim", "run", "--file", text(&path)]);
+    let output = sim(&["run", "--file", text(&path)]);
     assert!(output.status.success() && out(&output).ends_with("2 passed, 0 failed\n"), "{}", out(&output));
     std::fs::write(&path, "3\n4 island\n").expect("written");
-    let output = accordd(&["sim", "run", "--file", text(&path)]);
+    let output = sim(&["run", "--file", text(&path)]);
     assert_eq!(output.status.code(), Some(2));
     assert!(err(&output).contains("seeds.txt:2: `island`: write generator=NAME"), "{}", err(&output));
     std::fs::write(&path, "# none yet\n").expect("written");
-    assert!(err(&accordd(&["sim", "run", "--file", text(&path)])).contains("contains no seeds"));
+    assert!(err(&sim(&["run", "--file", text(&path)])).contains("contains no seeds"));
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! The simulator's commands.
 
-use super::{PROGRAM, ROOT, run};
+use super::{ROOT, run};
 use crate::e2e::cluster::TempDir;
+use crate::e2e::cluster::processes::SIMULATOR;
 use std::fs;
 use std::process::Command;
 
 fn sim(arguments: &[&str]) {
-    run(Command::new(PROGRAM).arg("sim").args(arguments));
+    run(Command::new(SIMULATOR).args(arguments));
 }
 
 /// The other tests use the other cores.
@@ -18,7 +19,7 @@ fn sim_run(arguments: &[&str]) {
 macro_rules! parts {
     ($($name:ident = $call:expr,)*) => {$(
         #[test]
-        #[ignore = "needs an optimised build"]
+        #[ignore = "needs an optimised build with --features simulator"]
         fn $name() {
             $call;
         }
@@ -77,13 +78,13 @@ fn eighth_of_regressions(index: usize) {
 }
 
 #[test]
-#[ignore = "needs an optimised build"]
+#[ignore = "needs an optimised build with --features simulator"]
 fn determinism() {
     sim(&["determinism", "--from", "1", "--seeds", "50"]);
 }
 
 #[test]
-#[ignore = "needs an optimised build"]
+#[ignore = "needs an optimised build with --features simulator"]
 fn checkers_against_brute_force() {
     sim(&["selftest", "--seed", "1", "--histories", "20000"]);
 }
@@ -92,20 +93,20 @@ mod exhaustive {
     use super::sim;
 
     #[test]
-    #[ignore = "needs an optimised build"]
+    #[ignore = "needs an optimised build with --features simulator"]
     fn fixed_seeds() {
         sim(&["run", "--from", "501", "--seeds", "1500"]);
     }
 
     /// The command takes its first seed from the clock, and prints it.
     #[test]
-    #[ignore = "needs an optimised build"]
+    #[ignore = "needs an optimised build with --features simulator"]
     fn fresh_seeds() {
         sim(&["run", "--seeds", &std::env::var("SIM_SEEDS").unwrap_or_else(|_| "20000".to_owned())]);
     }
 
     #[test]
-    #[ignore = "needs an optimised build"]
+    #[ignore = "needs an optimised build with --features simulator"]
     fn a_crash_at_every_protocol_step() {
         sim(&["exhaustive", "--seed", "1"]);
     }

@@ -1,6 +1,6 @@
 //! The torture harness: three processes behind proxies, two workloads and the final checks.
 
-use crate::e2e::cluster::processes::{PROGRAM, Processes};
+use crate::e2e::cluster::processes::{Processes, SIMULATOR};
 use crate::torture::bank::Bank;
 use crate::torture::links::Links;
 use crate::torture::setting;
@@ -177,12 +177,12 @@ pub(crate) fn stop_in_order(processes: &mut Processes) -> Vec<String> {
     bad.map(|(node, ended, log)| format!("node {}: {ended}\n{log}", node + 1)).collect()
 }
 
-/// Saves `history` among the nodes' files and runs `accordd sim check` on it. Returns its report, and whether the history
+/// Saves `history` among the nodes' files and runs `accordd-sim check` on it. Returns its report, and whether the history
 /// is strictly serializable.
 pub(crate) fn check_history(processes: &Processes, history: &History) -> (String, bool) {
     let file = processes.dir.path().join("history.json");
     history.save(&file).expect("the write succeeds");
-    let checked = Command::new(PROGRAM).args(["sim", "check"]).arg(&file).output().expect("the command runs");
+    let checked = Command::new(SIMULATOR).arg("check").arg(&file).output().expect("the command runs");
     (String::from_utf8_lossy(&checked.stdout).into_owned(), checked.status.success())
 }
 

@@ -57,7 +57,7 @@ if RELEASED_VERSION >= 5:
 
 
 def exit_codes(program: str) -> set[str]:
-    lines = ("config", "sim replay 1", *FAILING_COMMANDS)
+    lines = ("config", *FAILING_COMMANDS)
     with tempfile.TemporaryDirectory() as empty:
         return {f"{line}: {run(program, *line.split(), cwd=Path(empty)).returncode}" for line in lines}
 

@@ -27,7 +27,6 @@ mod probe_rows;
 mod rebuild;
 mod repair;
 mod serve;
-mod sim;
 mod status;
 mod verify_proof;
 mod workload;

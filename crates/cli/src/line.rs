@@ -31,8 +31,11 @@ enum Command {
     Demo(crate::demo::Args),
     /// Load, run or verify a benchmark workload. Exit code 3: an invariant is violated.
     Workload(Box<workload::Args>),
-    /// Test the protocol in a deterministic simulation with injected faults.
-    Sim(crate::sim::Args),
+    /// Show how to run the simulator, which is the separate program accordd-sim.
+    Sim {
+        #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Show the state of the cluster. Exit code 0: healthy, 1: degraded, 2: no node is reachable, or an option is wrong.
     Status(crate::status::Args),
     /// Ask one node whether it is ready for clients, as a container's health check. Exit code 1: it is not.
@@ -125,7 +128,11 @@ fn run(command: &Command) -> Result<u8, Error> {
         Command::Rebuild(args) => crate::rebuild::run(args),
         Command::Demo(args) => crate::demo::run(args),
         Command::Workload(args) => crate::workload::run(args),
-        Command::Sim(args) => crate::sim::run(args),
+        Command::Sim { arguments } => Err(Error::Config(format!(
+            "the simulator is the program accordd-sim; in a checkout of accordd, run\n  \
+             cargo run --profile ci --features simulator --bin accordd-sim -- {}",
+            if arguments.is_empty() { "--help".to_owned() } else { arguments.join(" ") }
+        ))),
         Command::Status(args) => crate::status::run(args),
         Command::Health(args) => crate::health::run(args),
         Command::Kubernetes(args) => crate::kubernetes::run(args),

@@ -73,7 +73,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let setup = NodeSetup { probe: std::env::current_exe().ok(), ..NodeSetup::from_files(Arc::new(config), id)? };
     #[cfg(any(feature = "bench", feature = "mutants"))]
     let setup =
-        NodeSetup { interceptor: args.misbehave.then(|| Box::new(sim::hardened::Forger::default()) as _), ..setup };
+        NodeSetup { interceptor: args.misbehave.then(|| Box::new(quorum::forger::Forger::default()) as _), ..setup };
     let system = actix::System::new();
     let file = ConfigFile::new(&args.config, &setup);
     let ended = system.block_on(serve(file, reloads, setup, args.rebuild_if_lost));

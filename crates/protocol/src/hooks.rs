@@ -1,6 +1,6 @@
 //! Hooks for injecting bugs (mutants) into the state machines.
 //!
-//! `accordd sim` and `accordd serve` run the same state machines; only the simulator's hooks ever enable a mutant.
+//! `accordd-sim` and `accordd serve` run the same state machines; only the simulator's hooks ever enable a mutant.
 
 /// A deliberate bug, to prove that the simulator's checkers can fail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -12,6 +12,7 @@
 
 pub mod backups;
 pub mod conditions;
+pub mod forger;
 pub mod mode_change;
 mod node;
 mod row_pool;

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_accordd");
+/// Cargo builds it only with the feature `simulator`.
+pub(crate) const SIMULATOR: &str = env!("CARGO_BIN_EXE_accordd-sim");
 
 /// Environment variable with the path of another accordd binary to run on all nodes.
 const OTHER_PROGRAM: &str = "ACCORDD_PROGRAM";

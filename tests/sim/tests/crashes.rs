@@ -1,4 +1,4 @@
-//! Crashes at the steps of the protocol. `accordd sim exhaustive` runs every pair of crashes.
+//! Crashes at the steps of the protocol. `accordd-sim exhaustive` runs every pair of crashes.
 
 use sim::exhaustive::{ANSWERS, LIVE, Scenario, Tier, all_at_three, some_at_five};
 

@@ -1,8 +1,8 @@
 //! The simulator detects every injected bug. Needs the `mutants` feature.
 //!
 //! Random schedules find most bugs within the limits in `tests/sim/src/mutants.rs`. Each bug that needs hundreds of seeds has
-//! a scripted schedule instead, which does not depend on the generators. `accordd sim shrink SEED --mutant BUG` writes
-//! such a file, and `accordd sim replay FILE --trace` shows its run.
+//! a scripted schedule instead, which does not depend on the generators. `accordd-sim shrink SEED --mutant BUG` writes
+//! such a file, and `accordd-sim replay FILE --trace` shows its run.
 #![cfg(feature = "mutants")]
 
 use crate::scripted::injected_bugs::CAUGHT;
@@ -184,7 +184,7 @@ fn scripted_journal_hole_is_detected_when_replay_continues_past_it() {
     restart_with_a_journal_hole(Some(Mutant::HolesReplayed));
 }
 
-/// Covers the bugs that client-visible results expose quickly. `accordd sim mutants --black-box` covers the rest.
+/// Covers the bugs that client-visible results expose quickly. `accordd-sim mutants --black-box` covers the rest.
 #[test]
 fn black_box_checkers_detect_frequent_bugs() {
     for mutant in [Mutant::ApplyBeforeDependencies, Mutant::SlowProposesFirst, Mutant::ReplyBeforeSync] {

@@ -53,7 +53,7 @@ struct Report {
 pub(super) async fn demonstrate(args: &Args, dir: &Path) -> Result<u8, Error> {
     let mut cluster = LocalCluster::prepare_at(Config::default(), NODES, dir, args.listen)?;
     tell(args, &format!("starting {NODES} nodes in {}; node {LIAR} lies\n", dir.display()));
-    cluster.start_with(LIAR as usize - 1, Some(Box::new(sim::hardened::Forger::default()))).await?;
+    cluster.start_with(LIAR as usize - 1, Some(Box::new(quorum::forger::Forger::default()))).await?;
     cluster.start_all().await?;
     cluster.wait_linked(LINK_TIMEOUT).await?;
     wait_ready(&cluster).await?;

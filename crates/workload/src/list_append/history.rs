@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-/// All operations of a finished run. `accordd sim check` verifies the saved file.
+/// All operations of a finished run. `accordd-sim check` verifies the saved file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct History {

@@ -31,7 +31,7 @@ pub(super) fn name_the_seed() {
         print(info);
         if let Some((seed, choice)) = RUNNING.get() {
             super::say(&format!(
-                "FAILED seed {seed}: an invariant was violated\n  accordd sim replay {seed}{choice}\n"
+                "FAILED seed {seed}: an invariant was violated\n  accordd-sim replay {seed}{choice}\n"
             ));
             std::process::exit(super::verdict::SAFETY.into());
         }

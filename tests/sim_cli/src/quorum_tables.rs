@@ -1,4 +1,4 @@
-//! `accordd sim conditions` and `accordd sim mode-change`: the mixed runs that have these features.
+//! `accordd-sim conditions` and `accordd-sim mode-change`: the mixed runs that have these features.
 
 use super::hardened::VIOLATION;
 use super::seeds::{self, parse_seed};
@@ -19,7 +19,7 @@ pub(super) struct Args {
 
 /// The command that runs one seed again.
 pub(super) fn replay_command(name: &str, seed: u64) -> String {
-    format!("accordd sim {name} --from {seed} --seeds 1")
+    format!("accordd-sim {name} --from {seed} --seeds 1")
 }
 
 /// Runs the sub-command `name`, all of whose seeds have the `features`.

@@ -4,9 +4,9 @@ use cql_txn::Storage;
 use cql_txn::by_timestamp::CellChange;
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Entry, Key, TableId, Token};
-use quorum::hardened::envelope::{self, Envelope};
-use quorum::message::{Digest, Message};
-use quorum::{Answer, Done, Effect, Input, Interceptor, Query};
+use crate::hardened::envelope::{self, Envelope};
+use crate::message::{Digest, Message};
+use crate::{Answer, Done, Effect, Input, Interceptor, Query};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The writes to further partitions are all stored.
@@ -81,19 +81,19 @@ impl Interceptor for Forger {
 }
 
 /// Some sorted keys that `list` asks for and no client has written. None is a valid int, and one may be empty.
-pub(super) fn invented(list: &ListKeys, salt: u64) -> Vec<Key> {
+pub fn invented(list: &ListKeys, salt: u64) -> Vec<Key> {
     let named = (0..16).map(|number| [&salt.to_be_bytes()[..], &[number]].concat());
     let keys = named.chain([Vec::new()]).map(|partition| Key::new(list.range.group, list.table, &partition));
     BTreeSet::from_iter(keys.filter(|key| list.takes(key))).into_iter().take(list.keys_max()).collect()
 }
 
 /// Forges the last entry. Returns whether there is one.
-pub(super) fn forge_last(entries: &mut [Entry]) -> bool {
+pub fn forge_last(entries: &mut [Entry]) -> bool {
     entries.last_mut().map(|(_, value)| *value = forged(value)).is_some()
 }
 
 /// The newest write of an entry with other values and a later timestamp, under its original signature.
-pub(super) fn forged(value: &Bytes) -> Bytes {
+pub fn forged(value: &Bytes) -> Bytes {
     rewritten(value, |timestamp, cells| {
         *timestamp += 1;
         let last_bytes = cells.iter_mut().filter_map(|cell| cell.value.as_mut()?.to_mut().last_mut());
@@ -102,7 +102,7 @@ pub(super) fn forged(value: &Bytes) -> Bytes {
 }
 
 /// The newest write of an entry after `edit` has changed its timestamp or cells, under its original signature.
-pub(super) fn rewritten(value: &Bytes, edit: impl FnOnce(&mut u64, &mut Vec<CellChange<'_>>)) -> Bytes {
+pub fn rewritten(value: &Bytes, edit: impl FnOnce(&mut u64, &mut Vec<CellChange<'_>>)) -> Bytes {
     let opened = envelope::envelopes(value).filter_map(|of| Some((of.open()?, of.proof)));
     let Some((body, proof)) = opened.max_by_key(|(body, _)| body.timestamp) else { return value.clone() };
     let mut timestamp = body.timestamp;
@@ -113,6 +113,6 @@ pub(super) fn rewritten(value: &Bytes, edit: impl FnOnce(&mut u64, &mut Vec<Cell
 }
 
 /// The entry that holds one write.
-pub(super) fn single(body: &[u8], proof: &[u8]) -> Bytes {
+pub fn single(body: &[u8], proof: &[u8]) -> Bytes {
     envelope::entry([Envelope { body, proof }].into_iter()).unwrap_or_default()
 }

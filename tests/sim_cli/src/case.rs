@@ -1,9 +1,9 @@
-//! `accordd sim shrink SEED -o case.toml`, and the replay of such a file.
+//! `accordd-sim shrink SEED -o case.toml`, and the replay of such a file.
 
 use super::choice::Choice;
 use super::seeds::parse_seed;
 use super::{OK, crash, say, verdict};
-use node::Error;
+use crate::Error;
 use sim::{Case, shrink};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ fn describe(case: &Case, before: usize, output: &Path) -> String {
     if lines.len() > PRINTED_MAX {
         let _ = writeln!(text, "  and {} more", lines.len() - PRINTED_MAX);
     }
-    let _ = writeln!(text, "all other decisions take their default\n  accordd sim replay {} --trace", output.display());
+    let _ = writeln!(text, "all other decisions take their default\n  accordd-sim replay {} --trace", output.display());
     text
 }
 

@@ -1,11 +1,11 @@
-//! `accordd sim run`: many seeds on several threads.
+//! `accordd-sim run`: many seeds on several threads.
 
 use super::choice::{Choice, GeneratorName};
 use super::goal::{Goal, Progress};
 use super::seeds::{self, parse_seed};
 use super::{OK, crash, directed, say, verdict};
 use clap::ValueEnum;
-use node::Error;
+use crate::Error;
 use sim::{Counters, Summary, run_seed};
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -184,7 +184,7 @@ fn describe(summary: &Summary, rare: &Counters, failures: &[Failure], jobs: usiz
     let _ = writeln!(text, "directed tier: {}", directed::describe(rare));
     for (seed, choice, found) in failures {
         let _ = writeln!(text, "FAILED seed {seed}: {}: {}", found.checker, found.verdict);
-        let _ = writeln!(text, "  accordd sim replay {seed}{choice}");
+        let _ = writeln!(text, "  accordd-sim replay {seed}{choice}");
     }
     let _ = writeln!(text, "{} passed, {} failed", (*seeds).saturating_sub(failures.len() as u64), failures.len());
     text
@@ -217,7 +217,7 @@ mod tests {
         summary.seeds = 1;
         let text = describe(&summary, &Counters::default(), &[(9, choice, found)], 1, Duration::ZERO);
         assert!(
-            text.contains("FAILED seed 9: order: two orders\n  accordd sim replay 9 --generator island\n"),
+            text.contains("FAILED seed 9: order: two orders\n  accordd-sim replay 9 --generator island\n"),
             "{text}"
         );
         assert!(text.ends_with("0 passed, 1 failed\n"), "{text}");

@@ -1,4 +1,4 @@
-//! `accordd sim exhaustive`: injects a crash at every step of the protocol.
+//! `accordd-sim exhaustive`: injects a crash at every step of the protocol.
 
 use super::seeds::{self, parse_seed};
 use super::{OK, say, verdict};
@@ -42,7 +42,7 @@ pub(super) fn run(args: &Args) -> u8 {
     );
     for (index, found) in failures.iter().take(PRINTED_MAX) {
         let _ = writeln!(text, "FAILED {}: {}: {}", scenarios[*index], found.checker, found.verdict);
-        let _ = writeln!(text, "  accordd sim exhaustive --drawn {} --seed {seed} --only {index}", args.drawn);
+        let _ = writeln!(text, "  accordd-sim exhaustive --drawn {} --seed {seed} --only {index}", args.drawn);
     }
     let _ = writeln!(text, "{} passed, {} failed", count - failures.len(), failures.len());
     say(&text);

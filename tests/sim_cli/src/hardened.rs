@@ -1,4 +1,4 @@
-//! `accordd sim hardened`: quorum and hardened tables under faults and lies.
+//! `accordd-sim hardened`: quorum and hardened tables under faults and lies.
 
 use super::seeds::{self, parse_seed};
 use super::{OK, crash, say};
@@ -79,7 +79,7 @@ fn run_all(plan: impl Iterator<Item = Options> + Send, nodes: Option<usize>, job
 /// The command that runs one seed again.
 pub(super) fn replay_command(seed: u64, nodes: Option<usize>) -> String {
     let nodes = nodes.map_or(String::new(), |nodes| format!(" --nodes {nodes}"));
-    format!("accordd sim hardened --from {seed} --seeds 1{nodes}")
+    format!("accordd-sim hardened --from {seed} --seeds 1{nodes}")
 }
 
 fn describe(report: &Report, nodes: Option<usize>) -> String {
@@ -108,7 +108,7 @@ mod tests {
     fn failure_is_printed_with_its_replay_command() {
         let violations = vec![Violation { seed: 9, check: Check::Freshness, what: "stale".to_owned() }];
         let text = describe(&Report { seeds: 2, violations, ..Report::default() }, Some(7));
-        let end = "Freshness: stale\n  accordd sim hardened --from 9 --seeds 1 --nodes 7\n1 passed, 1 failed\n";
+        let end = "Freshness: stale\n  accordd-sim hardened --from 9 --seeds 1 --nodes 7\n1 passed, 1 failed\n";
         assert!(text.ends_with(end), "{text}");
     }
 }

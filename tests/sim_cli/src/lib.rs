@@ -1,4 +1,4 @@
-//! `accordd sim`: the command-line interface of the deterministic simulator.
+//! The command line of `accordd-sim`, the deterministic simulator.
 //!
 //! A seed and its flags determine a run completely, so any process can reproduce it.
 
@@ -17,17 +17,32 @@ mod run;
 mod seeds;
 mod verdict;
 
-use super::{FAILED, OK, say};
 use choice::Choice;
-use node::Error;
+use clap::Parser;
 use seeds::parse_seed;
 use sim::{Feature, SeedReport, run_seed};
 use std::fmt::Write;
+use std::io::Write as _;
 use std::path::PathBuf;
+use std::process::ExitCode;
 
-/// Options of `sim`.
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct Args {
+const OK: u8 = 0;
+const FAILED: u8 = 1;
+const USAGE: u8 = 2;
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    /// An argument, a seed file or a case file is invalid.
+    #[error("{0}")]
+    Config(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Tests the protocols of accordd in a deterministic simulation with injected faults.
+#[derive(Debug, Parser)]
+#[command(name = "accordd-sim", version)]
+struct Args {
     #[command(subcommand)]
     action: Action,
 }
@@ -105,11 +120,20 @@ struct SelftestArgs {
     seed: Option<u64>,
 }
 
-/// Runs the sub-command. The kind of violation found determines the exit code.
-///
-/// # Errors
-/// A seed, case or history file cannot be read.
-pub(crate) fn run(args: &Args) -> Result<u8, Error> {
+/// Parses the command line and runs its sub-command. The kind of violation found determines the exit code.
+pub fn main() -> ExitCode {
+    ExitCode::from(run(&Args::parse()).unwrap_or_else(|error| {
+        eprintln!("accordd-sim: {error}");
+        if matches!(error, Error::Config(_)) { USAGE } else { FAILED }
+    }))
+}
+
+/// Prints `text`. Unlike `print!`, it does not panic after a reader such as `head` has closed the pipe.
+fn say(text: &str) {
+    let _ = std::io::stdout().write_all(text.as_bytes());
+}
+
+fn run(args: &Args) -> Result<u8, Error> {
     crash::name_the_seed();
     match &args.action {
         Action::Run(args) => run::run(args),

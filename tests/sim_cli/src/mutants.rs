@@ -1,4 +1,4 @@
-//! `accordd sim mutants`: shows which checker catches each injected bug, and after how many seeds.
+//! `accordd-sim mutants`: shows which checker catches each injected bug, and after how many seeds.
 
 use super::choice::Choice;
 use super::seeds::parse_seed;
@@ -47,5 +47,5 @@ pub(super) fn run(args: &Args) -> u8 {
 /// Parses the name of a mutant.
 pub(super) fn parse(text: &str) -> Result<Mutant, String> {
     let known = Mutant::ALL.into_iter().find(|mutant| format!("{mutant:?}") == text);
-    known.ok_or_else(|| format!("unknown mutant `{text}`; `accordd sim mutants` lists the names"))
+    known.ok_or_else(|| format!("unknown mutant `{text}`; `accordd-sim mutants` lists the names"))
 }

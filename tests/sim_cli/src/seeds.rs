@@ -2,13 +2,12 @@
 
 use super::choice::{Choice, GeneratorName, LayoutName, WORKERS_MAX, WorkName};
 use clap::ValueEnum;
-use node::Error;
-use node::clock::Clock;
+use crate::Error;
 use std::path::Path;
 
 /// The default first seed: the wall clock in microseconds.
 pub(super) fn fresh() -> u64 {
-    Clock::start().now().wall.0
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as u64)
 }
 
 /// Threads that can run at once.
@@ -52,8 +51,8 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<(u64, Choice)>, Error> {
 fn invalid_flag(word: &str) -> String {
     format!(
         "`{word}`: write generator=NAME, layout=NAME, work=NAME, privileged=BOOL, shedding=BOOL, workers=N, \
-         counters=BOOL, holds=BOOL, bundles=BOOL, extremes=BOOL, programs=BOOL, drivers=BOOL, feed=BOOL or \
-         variation=N, where BOOL is true or false"
+         counters=BOOL, holds=BOOL, bundles=BOOL, extremes=BOOL, programs=BOOL, drivers=BOOL, regions=BOOL, \
+         feed=BOOL or variation=N, where BOOL is true or false"
     )
 }
 
@@ -78,6 +77,7 @@ fn parse_line(line: &str) -> Result<(u64, Choice), String> {
             Some(("extremes", value)) => choice.extremes = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("programs", value)) => choice.programs = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("drivers", value)) => choice.drivers = Some(value.parse().map_err(|_| invalid_flag(word))?),
+            Some(("regions", value)) => choice.regions = Some(value.parse().map_err(|_| invalid_flag(word))?),
             Some(("feed", value)) => choice.feed = value.parse().map_err(|_| invalid_flag(word))?,
             Some(("variation", value)) => choice.variation = Some(value.parse().map_err(|_| invalid_flag(word))?),
             _ => return Err(invalid_flag(word)),
