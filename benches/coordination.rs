@@ -20,7 +20,7 @@ use coordinator::{CoordinatorConfig, CoordinatorInput};
 use cql_txn::Schema;
 use machines::*;
 use mimalloc::MiMalloc;
-use protocol::codec::{decode, encode_diff_for, encode_for};
+use protocol::codec::{decode, encode_compact, encode_diff_compact};
 use protocol::message::{Message, Reply, Request, Verb};
 use protocol::*;
 use row_store::{MemoryFiles, Started};
@@ -191,7 +191,7 @@ impl Cluster {
                 Effect::Append { txn_id, diff } => {
                     self.diff.clear();
                     let body = self.nodes[at].stores[store].0.journalled_body(txn_id, &diff);
-                    encode_diff_for(ClusterVersion::LATEST, txn_id, &diff, body, &mut self.diff);
+                    encode_diff_compact(txn_id, &diff, body, &mut self.diff);
                     self.journal_bytes += self.diff.len() as u64 + 33;
                 }
                 Effect::Reply { to, ticket, reply, .. } => {
@@ -223,7 +223,7 @@ impl Cluster {
     fn send(&mut self, from: NodeId, to: NodeSet, message: Message) {
         let mut bytes = self.frame();
         if to.iter().any(|node| node != from) {
-            encode_for(ClusterVersion::LATEST, &message, &mut bytes);
+            encode_compact(&message, &mut bytes);
         }
         for node in to.iter().filter(|node| *node != from) {
             let mut frame = self.frame();
@@ -359,7 +359,7 @@ fn count_outcomes(schema: &Schema) {
             if let Message::Request(Request { verb: Verb::Apply(apply), .. }) = &mut message {
                 cut(to, Arc::make_mut(&mut apply.outcome));
             }
-            encode_for(ClusterVersion::LATEST, &message, &mut bytes);
+            encode_compact(&message, &mut bytes);
         }
         bytes.len() / case.count
     };

@@ -4,7 +4,7 @@ use crate::machines::*;
 use command_store::StoreInput;
 use coordinator::{CoordinatorConfig, CoordinatorInput};
 use cql_txn::Bound;
-use protocol::codec::{decode, encode_for};
+use protocol::codec::{decode, encode_compact};
 use protocol::message::Message;
 use protocol::*;
 use row_store::{MemoryFiles, Started};
@@ -200,7 +200,7 @@ impl Network {
     fn send(&mut self, from: usize, to: &NodeSet, message: Message) {
         self.tally.rounds += usize::from(matches!(message.name(), "PreAccept" | "GetEphemeralReadDeps"));
         let mut bytes = Vec::new();
-        encode_for(ClusterVersion::LATEST, &message, &mut bytes);
+        encode_compact(&message, &mut bytes);
         for node in to.iter().map(|node| node.0 as usize - 1).filter(|node| *node != from) {
             (self.tally.messages, self.tally.bytes) = (self.tally.messages + 1, self.tally.bytes + bytes.len());
             self.queue(self.delay(from, node), node, Event::Remote(from, bytes.clone()));

@@ -141,7 +141,6 @@ async def start_accordd(stack: ExitStack, binary: Path, nodes: int, mode: str, p
     return CqlServer(str(binary), connection, pids, f"WITH transactional_mode = '{mode}'", page_size)
 
 
-
 async def start_cassandra(stack: ExitStack, folder: Path, nodes: int, page_size: int) -> CqlServer:
     hosts = [f"127.0.{cassandra.NET}.{node}" for node in range(1, nodes + 1)]
     contacts = [f"{host}:{claim(9042, host)}" for host in hosts]

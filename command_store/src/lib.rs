@@ -15,7 +15,6 @@ mod progress_log;
 mod recent_writes;
 mod stores;
 mod sync_policy;
-mod version1;
 mod watermarks;
 
 pub use backlog::BacklogLimits;

@@ -12,8 +12,8 @@ use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult, Spawn
 use load::LoadMeter;
 use protocol::message::{ListKeys, Message as PeerMessage, RangeRead, Reply, ReplyVerb};
 use protocol::{
-    BatchNumber, Blob, Budget, ClientOutcome, ClusterVersion, Effect, Effects, Inbox, Machine, Micros, NoHooks,
-    NodeClock, NodeId, NodeSet, NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnTrace,
+    BatchNumber, Blob, Budget, ClientOutcome, Effect, Effects, Inbox, Machine, Micros, NoHooks, NodeClock, NodeId,
+    NodeSet, NotApplied, Note, Now, Propagate, RequestId, Tell, TxnId, TxnTrace,
 };
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
@@ -163,8 +163,6 @@ pub struct CoordinatorCallbacks {
     pub output: Box<dyn Fn(Output)>,
     /// Reads the clocks.
     pub now: Rc<dyn Fn() -> Now>,
-    /// Reads the active cluster version.
-    pub version: Box<dyn Fn() -> ClusterVersion>,
     /// Receives events for metrics.
     pub note: Rc<dyn Fn(Note)>,
     /// Called after each turn with the remaining admission capacity, and the error for requests beyond it.
@@ -219,9 +217,6 @@ impl CoordinatorActor {
         let mut effects = std::mem::take(&mut self.effects);
         effects.restart(BatchNumber::default());
         let now = (self.callbacks.now)();
-        if self.machine.version() < ClusterVersion::LATEST {
-            self.machine.raise_version((self.callbacks.version)());
-        }
         if let Some((busy, elapsed)) = self.load.report(now.mono) {
             self.machine.observe_load(busy, elapsed);
         }

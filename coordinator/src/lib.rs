@@ -9,7 +9,6 @@ pub mod actor;
 mod machine;
 mod rebuild;
 pub mod tracker;
-mod version1;
 
 pub use machine::{
     ActiveCoordination, CatchUpStatus, Computation, Coordinator, CoordinatorConfig, CoordinatorInput,

@@ -35,11 +35,10 @@ pub use waiting::Waiting;
 use crate::CoordinatorConfig;
 use protocol::message::Message;
 use protocol::{
-    ClusterVersion, Effects, Entry, Hlc, Hooks, Key, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, Range, Semantics,
-    Shard, Topology, gap_key,
+    Effects, Entry, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, Range, Semantics, Shard, Topology,
+    gap_key,
 };
 use refill::Refill;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use survey::Survey;
 
@@ -68,25 +67,10 @@ pub struct Rebuilt {
     pub reject_before: Hlc,
     /// The shards that start empty, because no other replica had their rows.
     pub lost: Vec<Range>,
-    /// The bound of the rebuild, if there are such shards.
-    lost_before: Option<Hlc>,
-    /// The gaps in the changes of those shards.
-    gaps: Vec<Key>,
-}
-
-impl Rebuilt {
-    /// The bound to journal with the lost shards, in a cluster that uses `version`.
-    pub fn lost_before(&self, version: ClusterVersion) -> Option<Hlc> {
-        self.lost_before.filter(|_| version >= ClusterVersion::V6)
-    }
-
-    /// The last entries to store with the copied rows, in a cluster that uses `version`.
-    pub fn last_entries(&self, version: ClusterVersion) -> Vec<Copied> {
-        if version < ClusterVersion::V3 {
-            return Vec::new();
-        }
-        self.gaps.iter().map(|gap| Copied::Entry(gap.clone(), Entry::default())).collect()
-    }
+    /// The bound of the rebuild, to journal with such shards.
+    pub lost_before: Option<Hlc>,
+    /// The gaps in the changes of those shards. They are the last entries to store with the copied rows.
+    pub gaps: Vec<Copied>,
 }
 
 /// The state machine that rebuilds one node.
@@ -97,8 +81,8 @@ pub struct Rebuild<H> {
     nonce: u32,
     /// Issues the ballots of all attempts.
     ballots: NodeClock,
-    /// The newest version that each connected peer supports.
-    peers: BTreeMap<NodeId, ClusterVersion>,
+    /// The peers that have admitted this node.
+    peers: NodeSet,
     survey: Survey,
     /// Present once the bound is known.
     refill: Option<Refill<H>>,
@@ -122,7 +106,7 @@ impl<H: Hooks> Rebuild<H> {
             semantics,
             hooks,
             nonce,
-            peers: BTreeMap::new(),
+            peers: NodeSet::new(),
             survey,
             refill: None,
             issued: Hlc(0),
@@ -146,13 +130,13 @@ impl<H: Hooks> Rebuild<H> {
         self.config.topology = topology;
     }
 
-    /// Records the newest version that `peer` supports. Only such peers are asked for the bound and for rows.
-    pub fn set_peer_version(&mut self, peer: NodeId, version: ClusterVersion) {
-        self.peers.insert(peer, version);
+    /// Records that `peer` has admitted this node. Only such peers are asked for the bound and for rows.
+    pub fn add_peer(&mut self, peer: NodeId) {
+        self.peers.insert(peer);
     }
 
-    /// What [`Self::set_peer_version`] has recorded.
-    pub fn peers(&self) -> &BTreeMap<NodeId, ClusterVersion> {
+    /// What [`Self::add_peer`] has recorded.
+    pub fn peers(&self) -> &NodeSet {
         &self.peers
     }
 
@@ -162,9 +146,7 @@ impl<H: Hooks> Rebuild<H> {
         for (from, message) in messages {
             match (message, &mut self.refill) {
                 (Message::Reply(reply), _) if self.survey.has_asked(reply.txn_id) => {
-                    if let Some(version) = self.peers.get(&from) {
-                        self.survey.on_reply(now.mono, from, *version, reply.verb);
-                    }
+                    self.survey.on_reply(now.mono, from, reply.verb);
                 }
                 (message, Some(refill)) => refill.on_message(from, message, &mut self.copied),
                 (_, None) => {}
@@ -236,7 +218,7 @@ impl<H: Hooks> Rebuild<H> {
         }
         let reject_before = self.reject_before.max(refill.reject_before()).max(refill.bound());
         let recorded = lost.iter().filter(|_| !self.hooks.mutant(Mutant::FeedHidesGap));
-        let gaps = recorded.map(|shard| gap_key(*shard, Hlc(refill.bound().0 + 1))).collect();
+        let gaps = recorded.map(|shard| (gap_key(*shard, Hlc(refill.bound().0 + 1)), Entry::default())).collect();
         let is_marked = !lost.is_empty() && !self.hooks.mutant(Mutant::LossUnmarked);
         let lost_before = is_marked.then(|| refill.bound());
         Some(Rebuilt { restored, reserved: refill.reserved(), reject_before, lost, lost_before, gaps })
@@ -256,7 +238,7 @@ impl<H: Hooks> Rebuild<H> {
         }
         let (slow, time) = self.survey.slowest();
         let ahead = Micros(bound.0) - Micros(time.0);
-        // A peer of an earlier release adds one skew to the bound, and the clocks may differ by another.
+        // A fenced node that does not answer adds one skew to the bound, and the clocks may differ by another.
         let usual = self.config.max_clock_skew + self.config.max_clock_skew + survey::LEAD + survey::LEAD;
         if let Some((fast, _)) = self.survey.bound().filter(|_| ahead > usual) {
             return Waiting::Clocks { fast, slow, ahead };

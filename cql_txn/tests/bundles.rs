@@ -23,8 +23,7 @@ pub(crate) fn bind(world: &World, text: &str) -> Bound {
 
 /// Returns `None` for a deferred member.
 pub(crate) fn run_bundle(world: &mut World, members: &[Bound]) -> Vec<Option<TxnResult>> {
-    let (keys, body) =
-        bundle::join(ClusterVersion::LATEST, members.iter().map(|member| (&member.keys[..], &member.body)));
+    let (keys, body) = bundle::join(true, members.iter().map(|member| (&member.keys[..], &member.body)));
     assert_eq!(CqlSemantics.check_format(&body), Ok(()));
     let results = bundle::results(&world.run_body(&keys, &body));
     results.iter().map(|result| result.as_ref().map(|result| decode_result(result).unwrap())).collect()

@@ -163,7 +163,6 @@ fn a_creator_gets_no_right_on_hardened_tables_and_can_pass_none_on() {
         }
         // Earlier releases have stored the creator's grant in the same way.
         replica.run("a", created).unwrap();
-        assert!(!replica.catalog().needs_version_4());
         assert_eq!(["a", "member"].map(|role| replica.may_read(role)), [[true, false]; 2], "{resource}");
 
         // The policy does not have the name yet.
@@ -198,7 +197,6 @@ fn the_owner_of_a_keyspace_manages_only_its_ordinary_tables() {
     assert_eq!(["a", "b"].map(|role| replica.may_read(role)), [[true, true], [true, false]]);
     replica.run("a", "DROP KEYSPACE k").unwrap();
     assert_eq!(replica.may_read("a"), [false; 2]);
-    assert!(!replica.catalog().needs_version_4());
 }
 
 #[test]
@@ -311,7 +309,6 @@ fn limits_are_inherited_pinned_and_leave_no_trace_once_removed() {
     assert!(replica.transcript.contains("a167c294c0c0c09302c009"), "the statement: {}", replica.transcript);
     assert!(replica.transcript.contains("a1679802c2c2c09080809302c009"), "the role: {}", replica.transcript);
     let catalog = replica.catalog();
-    assert!(catalog.needs_version_5() && !catalog.needs_version_4());
     assert_eq!(
         catalog.rights(&catalog.actor("r").unwrap()).unwrap().limits().to_string(),
         "{'requests_in_flight': '2', 'requests_per_second': '7', 'statement_timeout': '9ms'}"
@@ -321,6 +318,5 @@ fn limits_are_inherited_pinned_and_leave_no_trace_once_removed() {
         assert_eq!(replica.run("r", &lift), Err(Class::Unauthorized));
         assert_eq!(replica.run(ADMIN, &lift), Ok(Outcome::Void));
     }
-    assert!(!replica.catalog().needs_version_5());
     assert!(replica.transcript.contains("a1679602c2c2c09080a172"), "{}", replica.transcript);
 }

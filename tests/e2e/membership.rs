@@ -44,7 +44,7 @@ async fn cluster_version(connection: &Connection) -> Option<i64> {
 }
 
 #[tokio::test]
-async fn a_new_cluster_serves_at_version_2_and_keeps_it_after_a_restart() {
+async fn a_new_cluster_serves_at_the_latest_version_and_keeps_it_after_a_restart() {
     for (members, started) in [(1, 1), (3, 3), (4, 3)] {
         let dir = TempDir::new("version");
         let mut cluster = LocalCluster::prepare(Config::default(), members, dir.path()).unwrap();

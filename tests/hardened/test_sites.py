@@ -5,7 +5,7 @@ from collections.abc import Callable
 from signal import SIGCONT, SIGSTOP
 
 from ..operations.relay import Relay
-from ..operations.support import TIMEOUT_S, wait_until
+from ..operations.support import wait_until
 from .sites import HARDENED_ONLY, KEYS, Sites, SitesTest, keyspace, table
 
 FIVE = "east east east east west"
@@ -36,43 +36,6 @@ class PlacementTest(SitesTest):
         self.box.run(*nodes.backup("create", "backup", "--pace=100"))
         nodes.refound()
         self.box.run(*nodes.backup("restore", "backup"))
-        nodes.kill(4, 5)
-        self.assert_rows(1)
-
-    def test_the_first_keyspace_waits_for_cluster_version_6(self) -> None:
-        # The hold keeps the nodes in the state that they have just after their first start.
-        nodes = self.nodes = Sites(self.box, FIVE, cluster_keys="hold_version = 5").start()
-        for file in (self.box.dir / nodes.name).glob("*.toml"):
-            file.write_text(file.read_text().replace("hold_version = 5", ""))
-        ddl = nodes.admin("ddl", keyspace("k", east=3, west=1))
-        self.assert_fails(2, "needs cluster version 6", *ddl)
-
-        command = self.box.spawn("ddl.log", *ddl)
-        self.box.await_output(command, "ddl.log", "waiting up to")
-        command.send_signal(SIGSTOP)
-        for node in nodes.ids:
-            nodes.reload(node)
-        nodes.start()
-        command.send_signal(SIGCONT)
-        self.assertEqual(command.wait(TIMEOUT_S), 0, self.box.read("ddl.log"))
-
-    def test_a_keyspace_on_the_ring_gets_a_warning_and_can_be_moved(self) -> None:
-        nodes = self.nodes = Sites(self.box, FIVE, cluster_keys="hold_version = 5").start()
-        self.assert_fails(2, "needs cluster version 6", *nodes.admin("ddl", keyspace("k", east=3, west=1)))
-        self.assertIn("move --keyspace k", self.create(keyspace("k", east=4), table("k.t")))
-        self.write(1)
-        self.assertRegex(nodes.get(5, "/metrics"), r"accordd_quorum_served_total.* [1-9]")
-        self.assert_fails(2, "needs cluster version 6", *nodes.admin("move", "--keyspace=k"))
-
-        for node in nodes.ids:
-            file = self.box.dir / nodes.config_file(node)
-            file.write_text(file.read_text().replace("hold_version = 5", ""))
-            nodes.reload(node)
-        nodes.start()
-        self.assertIn("move --keyspace k", self.warnings()[0])
-        self.assert_fails(2, "there is no hardened keyspace", *nodes.admin("move", "--keyspace=absent"))
-        self.box.run(*nodes.admin("move", "--keyspace=k"))
-        self.assertEqual(self.warnings(), [])
         nodes.kill(4, 5)
         self.assert_rows(1)
 

@@ -497,13 +497,11 @@ class SettingsTest(OperationsTest):
         ]
         self.assertEqual(writes, [48])
 
-    def test_a_table_is_exported_without_a_snapshot_while_an_upgrade_is_held(self) -> None:
-        nodes = Nodes(self.box, "cluster", 1, cluster_keys="hold_version = 4")
-        self.box.await_output(nodes.serve(1), nodes.log_file(1), "cluster version 4 is active")
+    def test_a_table_is_exported_without_a_snapshot_on_request(self) -> None:
+        nodes = Nodes(self.box, "cluster", 1).start()
         nodes.cql(
             f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t ({NOTES}); INSERT INTO k.t (id, v) VALUES (1, 'a')"
         )
-        self.assert_fails(1, "SNAPSHOT = false", "cql", nodes.config, "-e", "COPY k.t TO STDOUT")
         done = self.box.attempt("cql", nodes.config, "-e", "COPY k.t TO STDOUT WITH SNAPSHOT = false")
         self.assertEqual((done.returncode, done.stdout), (0, "1,a\n"))
         self.assertIn("this is no snapshot", done.stderr)

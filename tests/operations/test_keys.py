@@ -238,11 +238,8 @@ class KeysTest(OperationsTest):
         self.nodes.start()
 
     def test_a_refused_renewal_changes_no_file(self) -> None:
-        self.nodes = Nodes(self.box, "cluster", 1, cluster_keys="hold_version = 4")
-        self.nodes.serve(1)
-        self.await_log(1, "cluster version 4 is active")
+        self.nodes = Nodes(self.box, "cluster", 1).start()
         before = self.box.read("cluster/keys/node-1.identity")
-        self.assert_fails(1, "needs cluster version 5.*nothing was changed", *self.keys("renew"))
         (self.box.dir / "cluster/keys/admin.secret").unlink()
         self.assert_fails(2, "use the administrator's configuration", *self.keys("renew"))
         self.assertEqual(self.box.read("cluster/keys/node-1.identity"), before)

@@ -123,29 +123,6 @@ class ReloadTest(OperationsTest):
         nodes.write_config(1, nodes.config_text(nodes.ids, '[check]\nperiod = "9d"'))
         self.box.await_output(node, nodes.log_file(1), "applied: [check] period")
 
-    def test_refusals_under_a_hold_name_the_key_and_end_with_it(self) -> None:
-        nodes = Nodes(self.box, "c", 1, cluster_keys="hold_version = 4")
-        self.box.await_output(nodes.serve(1), nodes.log_file(1), "cluster version 4 is active")
-        nodes.cql(f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY, a int, b int)")
-        nodes.cql("CREATE UNIQUE INDEX ON k.t (a)")
-        wait_until("the index is built", lambda: nodes.cql("SELECT state FROM accord.view_builds") == ["done"])
-        statements = [
-            "SELECT * FROM k.t USING SNAPSHOT",
-            "COPY k.t TO STDOUT",
-            "DELETE FROM k.t WHERE a = 1",
-            "CREATE UNIQUE INDEX ON k.t (a, b)",
-        ]
-        advice = r"cluster version 5.*remove any \[cluster\] hold_version"
-        for statement in statements:
-            self.assert_fails(1, advice, "cql", nodes.config, "-e", statement)
-        self.assert_fails(1, advice, "keys", nodes.config, "renew")
-        self.assert_fails(1, advice, "backup", "retire", "0" * 16, nodes.config)
-        self.assertRegex(self.box.attempt("check", nodes.config, "--wait=1s").stdout, advice)
-
-        nodes.write_config(1, self.box.read("c/cluster.toml").replace("hold_version = 4", ""))
-        nodes.reload(1)
-        nodes.start().cql(";".join(statements))
-
     def test_the_files_of_a_projected_volume_are_read_again(self) -> None:
         nodes = Nodes(self.box, "c", 1, '[tls]\nclients = "required"')
         volume = self.box.dir / "c"

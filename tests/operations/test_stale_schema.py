@@ -89,7 +89,7 @@ class StaleSchemaTest(OperationsTest):
         self.change_beside_frozen_node()
 
     def test_a_thawed_node_writes_with_the_new_settings_while_an_upgrade_is_held(self) -> None:
-        self.start(Nodes(self.box, "cluster", 3, cluster_keys="hold_version = 5"))
+        self.start(Nodes(self.box, "cluster", 3, cluster_keys="hold_version = 6"))
         self.change_beside_frozen_node()
 
     def test_a_node_writes_with_the_new_settings_after_its_disk_has_hung(self) -> None:

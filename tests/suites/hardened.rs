@@ -38,8 +38,6 @@ python_tests! { large_rows = "tests.hardened.test_large_rows.LargeRowsTest":
 
 python_tests! { sites = "tests.hardened.test_sites.PlacementTest":
     rows_stay_in_their_data_centre_also_after_a_restore,
-    the_first_keyspace_waits_for_cluster_version_6,
-    a_keyspace_on_the_ring_gets_a_warning_and_can_be_moved,
     the_client_takes_a_near_proxy_and_needs_one_round,
 }
 

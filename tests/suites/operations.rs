@@ -265,7 +265,6 @@ python_tests! { reload = "tests.operations.test_reload.ReloadTest":
     a_node_applies_what_it_can_and_status_compares_the_nodes,
     a_sighup_during_the_start_is_served_after_it_and_systemd_learns_of_the_start,
     a_watched_file_needs_no_signal,
-    refusals_under_a_hold_name_the_key_and_end_with_it,
     the_files_of_a_projected_volume_are_read_again,
 }
 

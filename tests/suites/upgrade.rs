@@ -1,6 +1,6 @@
 //! The suites in `tests/upgrade`.
 //!
-//! CI opens the fixtures of every release, and builds only the last one. The exhaustive tier builds them all.
+//! CI opens the fixtures of every release, and builds only the last one. The exhaustive tier also builds the one before it.
 
 use super::{ROOT, run, unittest};
 use std::process::Command;
@@ -15,10 +15,6 @@ fn with_fixtures(release: &str, test: &str) -> Command {
 /// Runs a test with the build of a release. A test of a fixture then records that again.
 fn with_build(release: &str, test: &str) -> Command {
     let commit = match release {
-        "0.1.0" => "c63537e",
-        "0.2.0" => "554b340",
-        "0.3.0" => "6ff301bf",
-        "0.4.0" => "6dc3186d",
         "0.5.0" => "962fb792",
         "0.6.0" => "d2197175",
         _ => panic!("no commit is known for release {release}"),
@@ -40,8 +36,12 @@ macro_rules! group {
     };
 }
 
-group! { interfaces_until_version_5:
-    interfaces = "tests.upgrade.test_interfaces.Interfaces",
+group! { fixtures_below_the_floor:
+    migration = "tests.upgrade.test_data_migration.Migration",
+}
+
+group! { peers_below_the_floor:
+    mistaken_upgrade = "tests.upgrade.test_mistaken_upgrade.MistakenUpgrade",
 }
 
 group! { fixtures_of_any_version:
@@ -79,7 +79,7 @@ group! { fixtures_since_version_5:
     replaced_keys =
         "tests.upgrade.test_data_v5.ClusterState.test_renewed_identities_stay_in_force_and_a_replaced_key_stays_out",
     held_upgrade =
-        "tests.upgrade.test_data_v5.ClusterState.test_a_held_upgrade_stays_held_and_is_finalised_one_version_at_a_time",
+        "tests.upgrade.test_data_v5.ClusterState.test_a_held_upgrade_below_the_floor_migrates_only_without_its_hold",
     views_and_limits = "tests.upgrade.test_data_v5.ViewsAndLimits",
 }
 
@@ -90,17 +90,9 @@ group! { fixtures_since_version_6:
 }
 
 group! { peers_of_any_version:
+    interfaces = "tests.upgrade.test_interfaces.Interfaces",
     commands = "tests.upgrade.test_commands.Commands",
     rebuild = "tests.upgrade.test_rebuild.Rebuild",
-}
-
-group! { rolling_from_version_1:
-    rolling = "tests.upgrade.test_rolling_v1.RollingUpgrade",
-}
-
-group! { rolling_from_version_2:
-    rolling = "tests.upgrade.test_rolling_v2.RollingUpgrade",
-    rollback = "tests.upgrade.test_rolling_v2.Rollback",
 }
 
 group! { rolling_since_version_3:
@@ -111,11 +103,6 @@ group! { rolling_since_version_3:
     mixed_cluster = "tests.upgrade.test_rolling_v3.MixedCluster",
     released_commands = "tests.upgrade.test_released_commands.ReleasedCommands",
     rollback = "tests.upgrade.test_rolling_v3.Rollback.test_a_node_goes_back_and_forward_with_its_data",
-}
-
-group! { rolling_from_version_3:
-    programs = "tests.upgrade.test_programs.Programs",
-    grants = "tests.upgrade.test_grants.Grants",
 }
 
 group! { rolling_since_version_4:
@@ -133,10 +120,6 @@ group! { rolling_since_version_6:
 
 group! { long_hold_since_version_4:
     held_data = "tests.upgrade.test_held.HeldUpgrade.test_the_release_reads_all_that_a_held_cluster_has_stored",
-}
-
-group! { damage_by_version_4:
-    returned_rows = "tests.upgrade.test_check.ReturnedRows",
 }
 
 group! { long_rollback_since_version_3:
@@ -159,24 +142,24 @@ macro_rules! release {
 }
 
 release! { fixtures_0_1, with_fixtures("0.1.0"), "needs Python and a C compiler":
-    interfaces_until_version_5, fixtures_of_any_version, fixtures_of_version_1
+    fixtures_below_the_floor, fixtures_of_any_version, fixtures_of_version_1
 }
 
 release! { fixtures_0_2, with_fixtures("0.2.0"), "needs Python and a C compiler":
-    interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2
+    fixtures_below_the_floor, fixtures_of_any_version, fixtures_since_version_2
 }
 
 release! { fixtures_0_3, with_fixtures("0.3.0"), "needs Python and a C compiler":
-    interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3
+    fixtures_below_the_floor, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3
 }
 
 release! { fixtures_0_4, with_fixtures("0.4.0"), "needs Python and a C compiler":
-    interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
+    fixtures_below_the_floor, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
     fixtures_since_version_4
 }
 
 release! { fixtures_0_5, with_fixtures("0.5.0"), "needs Python and a C compiler":
-    interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
+    fixtures_below_the_floor, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
     fixtures_since_version_4, fixtures_since_version_5
 }
 
@@ -187,38 +170,13 @@ release! { fixtures_0_6, with_fixtures("0.6.0"), "needs Python and a C compiler"
 
 release! { from_0_6, with_build("0.6.0"), "needs Python and the git history":
     peers_of_any_version, rolling_since_version_3, rolling_since_version_4, rolling_since_version_5,
-    rolling_since_version_6
+    rolling_since_version_6, peers_below_the_floor
 }
 
 mod exhaustive {
     use super::*;
 
-    release! { from_0_1, with_build("0.1.0"), "needs Python and the git history":
-        interfaces_until_version_5, fixtures_of_any_version, fixtures_of_version_1, peers_of_any_version,
-        rolling_from_version_1
-    }
-
-    release! { from_0_2, with_build("0.2.0"), "needs Python and the git history":
-        interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, peers_of_any_version,
-        rolling_from_version_2
-    }
-
-    release! { from_0_3, with_build("0.3.0"), "needs Python and the git history":
-        interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
-        peers_of_any_version, rolling_since_version_3, rolling_from_version_3, long_rollback_since_version_3
-    }
-
-    release! { from_0_4, with_build("0.4.0"), "needs Python and the git history":
-        interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
-        fixtures_since_version_4, peers_of_any_version, rolling_since_version_3, rolling_since_version_4,
-        long_rollback_since_version_3, long_hold_since_version_4, damage_by_version_4
-    }
-
-    release! { from_0_5, with_build("0.5.0"), "needs Python and the git history":
-        interfaces_until_version_5, fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3,
-        fixtures_since_version_4, fixtures_since_version_5, peers_of_any_version, rolling_since_version_3,
-        rolling_since_version_4, rolling_since_version_5, long_rollback_since_version_3, long_hold_since_version_4
-    }
+    release! { from_0_5, with_build("0.5.0"), "needs Python and the git history": peers_below_the_floor }
 
     release! { from_0_6, with_build("0.6.0"), "needs Python and the git history":
         fixtures_of_any_version, fixtures_since_version_2, fixtures_since_version_3, fixtures_since_version_4,

@@ -194,7 +194,7 @@ class Cluster(launcher.Cluster):
         return json.dumps([node["problems"] for node in report["nodes"]])
 
     def wait_for_version(self, version: int) -> None:
-        """A new cluster starts at version 1."""
+        """A new cluster reaches its version only once its nodes have met."""
         wait_until(
             f"cluster version {version} is active",
             lambda: all(self.metric(node, "accordd_cluster_version") >= version for node in self.nodes),

@@ -18,42 +18,30 @@ FAILING_COMMANDS = [
     "status --config missing.toml",
     "journal verify missing",
     "workload compare missing.json missing.json",
+    "backup verify missing",
+    "backup restore missing --config missing.toml",
+    "cql --file missing.cql",
+    "gateway --key missing.key",
+    "hardened --config missing.toml show",
+    "node list --config missing.toml",
+    "probe-rows missing",
+    "rebuild --config missing.toml --node 1",
+    "repair --config missing.toml",
+    "verify-proof missing --admin-public missing",
+    "backup continuous missing --config missing.toml",
+    "backup list missing",
+    "backup prune missing --keep 7d",
+    "backup salvage missing --config missing.toml --data-dir missing",
+    "backup stop --config missing.toml",
+    "feed k.t --config missing.toml",
+    "import --from missing --password visible",
+    "backup keygen missing/backup.secret",
+    "backup verify missing --secret-key missing",
+    "node cancel --config missing.toml",
+    "backup retire 0000000000000000 --config missing.toml",
+    "check --config missing.toml",
+    "keys --config missing.toml show",
 ]
-if RELEASED_VERSION >= 2:
-    FAILING_COMMANDS += [
-        "backup verify missing",
-        "backup restore missing --config missing.toml",
-        "cql --file missing.cql",
-        "gateway --key missing.key",
-        "hardened --config missing.toml show",
-        "node list --config missing.toml",
-        "probe-rows missing",
-        "rebuild --config missing.toml --node 1",
-        "repair --config missing.toml",
-        "verify-proof missing --admin-public missing",
-    ]
-if RELEASED_VERSION >= 3:
-    FAILING_COMMANDS += [
-        "backup continuous missing --config missing.toml",
-        "backup list missing",
-        "backup prune missing --keep 7d",
-        "backup salvage missing --config missing.toml --data-dir missing",
-        "backup stop --config missing.toml",
-        "feed k.t --config missing.toml",
-        "import --from missing --password visible",
-    ]
-if RELEASED_VERSION >= 4:
-    FAILING_COMMANDS += [
-        "backup keygen missing/backup.secret",
-        "backup verify missing --secret-key missing",
-        "node cancel --config missing.toml",
-    ]
-if RELEASED_VERSION >= 5:
-    FAILING_COMMANDS += [
-        "backup retire 0000000000000000 --config missing.toml",
-        "check --config missing.toml",
-        "keys --config missing.toml show",
-    ]
 
 
 def exit_codes(program: str) -> set[str]:

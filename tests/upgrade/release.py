@@ -14,6 +14,8 @@ RELEASES = {
     "0.6.0": ("d2197175", 6),
 }
 CURRENT_VERSION = 7
+# The oldest cluster version at which a node runs.
+FLOOR = 6
 
 
 def program_in(variable: str) -> str:

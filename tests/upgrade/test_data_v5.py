@@ -13,7 +13,7 @@ from .fixture import opened
 from .recorders import backups, stored_v5
 from .recorders.changes import follow
 from .recorders.unfinished import listing
-from .release import CURRENT_VERSION, NEW, RELEASED_VERSION, only_if
+from .release import CURRENT_VERSION, FLOOR, NEW, RELEASED_VERSION, only_if
 from .rows import assert_same
 
 
@@ -53,12 +53,16 @@ class ClusterState(unittest.TestCase):
             wait_until("it is refused", lambda: "node 3 does not hold the key" in cluster.log(1)[start:])
             self.assertEqual(cluster.metric(1, "accordd_link_connected"), 2)
 
-    def test_a_held_upgrade_stays_held_and_is_finalised_one_version_at_a_time(self):
+    def test_a_held_upgrade_below_the_floor_migrates_only_without_its_hold(self):
         with opened(stored_v5.held_upgrade) as (cluster, expected):
+            refused = cluster.run(NEW, "serve", "--config", cluster.config, "--node=1")
+            self.assertEqual(refused.returncode, 2, refused.stderr)
+            self.assertIn("remove [cluster] hold_version", refused.stderr)
+            cluster.configure({HOLD: FLOOR})
             cluster.start(NEW, *cluster.nodes)
             with cluster.session(3) as session:
                 assert_same(dataset_v4.snapshot(session), expected["rows"])
-                for g, version in enumerate(range(RELEASED_VERSION - 1, CURRENT_VERSION + 1), 1):
+                for g, version in enumerate(range(FLOOR, CURRENT_VERSION + 1), 1):
                     if version == CURRENT_VERSION:
                         del cluster.settings[HOLD]
                     cluster.configure({} if version == CURRENT_VERSION else {HOLD: version})

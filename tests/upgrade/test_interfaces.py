@@ -5,10 +5,9 @@ import unittest
 from .fixture import recorded, unpacked
 from .interfaces import command_line, configuration_keys, exit_codes, install_configuration, runtime_names
 from .recorders.interfaces import interfaces
-from .release import NEW, RELEASED_VERSION, only_if
+from .release import NEW
 
 
-@only_if(RELEASED_VERSION <= 5)
 class Interfaces(unittest.TestCase):
     maxDiff = None
 
@@ -35,29 +34,28 @@ class Interfaces(unittest.TestCase):
     def test_released_configuration_keys_exist(self):
         released = self.released("configuration-keys")
         self.assertIn("journal.segment_size", released)
-        if RELEASED_VERSION >= 2:
-            self.assertLessEqual({"quorum.hint_window", "tls.client_ca_file"}, released)
+        self.assertLessEqual({"quorum.hint_window", "tls.client_ca_file"}, released)
         # These have no effect any more. The released reference files have them, and must still be accepted.
-        retired = {"cluster.default_strict", "cluster.null_inequality"}
+        retired = {"cluster.default_strict", "cluster.null_inequality", "limits.delegate_max"}
         self.assertEqual(released - configuration_keys(NEW) - retired, set())
 
     def test_released_commands_and_flags_exist(self):
         released = self.released("commands")
         self.assertIn("workload simplebank run --clients", released)
-        self.assertEqual(released - command_line(NEW), set())
+        # The changelog names these.
+        removed = {line for line in released if line.startswith("sim ") or line.endswith(" --allow-unsigned")}
+        self.assertEqual(released - command_line(NEW) - removed, set())
 
     def test_exit_codes_are_unchanged(self):
-        # The releases reported a missing directory as intact.
-        corrected = {"probe-rows missing: 0": "probe-rows missing: 1"}
-        self.assertEqual(exit_codes(NEW), {corrected.get(line, line) for line in self.released("exit-codes")})
+        self.assertEqual(exit_codes(NEW), self.released("exit-codes"))
 
     def test_released_metrics_routes_tables_and_json_fields_exist(self):
         released = self.released("runtime-names")
         self.assertLessEqual({"/metrics accordd_ready", "totals.tps", "accord.outcomes.outcome"}, released)
-        if RELEASED_VERSION >= 2:
-            samples = {"/metrics/prometheus accordd_tls_connections port", "members.nodes.owns", "console.repair"}
-            self.assertLessEqual(samples, released)
+        samples = {"/metrics/prometheus accordd_tls_connections port", "members.nodes.owns", "console.repair"}
+        self.assertLessEqual(samples, released)
+        removed = {line for line in released if "delegated_total" in line or "accordd_withdrawals_total" in line}
         with unpacked(self.folder / "interfaces") as (cluster, _):
             cluster.output(NEW, "workload", "compare", "report.json", "report.json")
             cluster.start(NEW, *cluster.nodes)
-            self.assertEqual(released - runtime_names(NEW, cluster), set())
+            self.assertEqual(released - runtime_names(NEW, cluster) - removed, set())

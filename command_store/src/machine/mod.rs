@@ -47,7 +47,6 @@ use crate::cfk::{CommandsForKey, EntryStatus};
 use crate::ledger::Ledger;
 use crate::progress_log::{ProgressConfig, ProgressLog};
 use crate::stores::Slices;
-use crate::version1;
 use crate::watermarks::Watermarks;
 pub use cut::Cut;
 pub use held::HeldRange;
@@ -448,7 +447,6 @@ impl<H: Hooks> CommandStore<H> {
             Verb::InspectEntries(request) => self.on_inspect_entries(turn, reply_to, request),
             Verb::ReadResolved(read) => self.on_read_resolved(turn, reply_to, read),
             Verb::UseSnapshot(request) => self.on_use_snapshot(turn, reply_to, request),
-            Verb::FetchRows(_) => self.refuse(turn, reply_to, version1::FETCH_ROWS_REFUSAL),
             Verb::Close(close) => self.on_close(turn, reply_to, &close),
             Verb::Settle(settle) => self.on_settle(turn, reply_to, &settle),
             Verb::Forget(forget) => self.on_forget(turn, reply_to.txn_id, &forget),

@@ -176,13 +176,7 @@ impl<H: Hooks> Coordinator<H> {
     }
 
     /// Refuses a transaction that holds its slots, or the `members` of a bundle.
-    fn refuse_admitted(
-        &mut self,
-        out: &mut Effects,
-        arrival: &Arrival,
-        members: &[Arrival],
-        why: &NotApplied,
-    ) {
+    fn refuse_admitted(&mut self, out: &mut Effects, arrival: &Arrival, members: &[Arrival], why: &NotApplied) {
         for one in if members.is_empty() { std::slice::from_ref(arrival) } else { members } {
             self.queues.leave(one.counted());
             refuse(out, one.request, why.clone());

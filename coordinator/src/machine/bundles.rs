@@ -20,8 +20,8 @@ use super::subject::Subject;
 use super::{Coordinator, Env};
 use protocol::bundle::{self, Bundling};
 use protocol::{
-    ClientOutcome, ClusterVersion, Effect, Effects, Epoch, Hooks, Key, Micros, Mutant, NodeClock, NotApplied, Note,
-    Now, RequestId, Shard, TxnId, TxnKind, TxnTrace,
+    ClientOutcome, Effect, Effects, Epoch, Hooks, Key, Micros, Mutant, NodeClock, NotApplied, Note, Now, RequestId,
+    Shard, TxnId, TxnKind, TxnTrace,
 };
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
@@ -139,10 +139,7 @@ impl<H: Hooks> Coordinator<H> {
         let mut domain = FailureDomain::default();
         for (index, key) in keys.iter().enumerate() {
             let shard = self.config.topology.shard_of(key.routing)?;
-            if shard.is_closed
-                || (shard.is_moving() && self.config.version < ClusterVersion::V5)
-                || keys[..index].iter().any(|other| bundle::collide(other, key))
-            {
+            if shard.is_closed || keys[..index].iter().any(|other| bundle::collide(other, key)) {
                 return None;
             }
             domain.add(shard.range.group.into(), &shard.latest().current);
@@ -176,10 +173,7 @@ impl<H: Hooks> Coordinator<H> {
     /// Whether a read may be in a bundle of writes, which saves a busy worker the rounds of a second bundle. Its keys then
     /// conflict as if they were written, so the reads of a popular key stay among themselves.
     fn joins_writes(&self, read: &Arrival) -> bool {
-        read.kind == TxnKind::Read
-            && self.filling.is_busy()
-            && self.config.version >= ClusterVersion::V4
-            && !read.keys.iter().any(|key| self.queues.is_in_use(key))
+        read.kind == TxnKind::Read && self.filling.is_busy() && !read.keys.iter().any(|key| self.queues.is_in_use(key))
     }
 
     /// Starts a transaction that holds its slots, at once or in a bundle at the end of the turn.
@@ -206,11 +200,6 @@ impl<H: Hooks> Coordinator<H> {
                 self.forming.push(forming);
             }
         }
-    }
-
-    /// The cluster version that decides the format of bundles.
-    pub(super) fn bundle_version(&self) -> ClusterVersion {
-        if self.hooks.mutant(Mutant::BundleWaitsWhole) { ClusterVersion::V3 } else { self.config.version }
     }
 
     fn members_max(&self, member: &Arrival) -> usize {
@@ -278,7 +267,8 @@ impl<H: Hooks> Coordinator<H> {
             // The replicas refuse a bundle in which a client's older write follows its newer one.
             members.sort_by_key(|member| member.stamp.as_ref().map(|stamp| stamp.timestamp));
             let joined = members.iter().map(|member| (&member.keys[..], &member.body));
-            let (keys, body) = bundle::join(self.bundle_version(), joined);
+            let can_split = self.config.splits_bundles && !self.hooks.mutant(Mutant::BundleWaitsWhole);
+            let (keys, body) = bundle::join(can_split, joined);
             let is_traced = members.iter().any(|member| member.txn_trace.is_some());
             let has_write = members.iter().any(|member| member.kind == TxnKind::Write);
             let whole = Arrival {

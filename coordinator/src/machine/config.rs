@@ -1,7 +1,7 @@
 //! Coordinator settings and their defaults.
 
 use protocol::message::PERIOD;
-use protocol::{ClusterVersion, Micros, NodeId, Topology};
+use protocol::{Micros, NodeId, Topology};
 use protocol::{NodeClock, Now, TxnId, TxnShape};
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ pub struct CoordinatorConfig {
     pub node: NodeId,
     /// The shards and their replicas.
     pub topology: Arc<Topology>,
-    /// The active cluster version, which decides the format of bundles.
-    pub version: ClusterVersion,
+    /// Only tests turn it off, to recover bundles in their first format.
+    pub splits_bundles: bool,
     /// Minimum time after which a replica that has not voted counts as slow.
     pub slow_pre_accept: Micros,
     /// Minimum time after which a read is also sent to another replica, and a bundle is split.
@@ -108,7 +108,7 @@ impl CoordinatorConfig {
         Self {
             node,
             topology,
-            version: ClusterVersion::LATEST,
+            splits_bundles: true,
             slow_pre_accept: Micros::from_millis(50),
             slow_read: Micros::from_millis(100),
             rpc_timeout: Micros::from_millis(500),

@@ -6,7 +6,7 @@
 use super::Env;
 use super::subject::Subject;
 use protocol::message::{EarlyRead, GcWatermarks, PreAcceptOk};
-use protocol::{Bytes, ClusterVersion, Deps, Hooks, Key, Mutant, NodeId, NodeSet};
+use protocol::{Bytes, Deps, Hooks, Key, Mutant, NodeId, NodeSet};
 
 /// The early reads of one transaction.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl EarlyReads {
         if subject.groups.iter().all(|group| group.readers.is_empty() || group.readers.contains(config.node)) {
             return None;
         }
-        let is_enabled = config.version >= ClusterVersion::V5 && config.fast_path && config.thrifty_stable;
+        let is_enabled = config.fast_path && config.thrifty_stable;
         // The coordinator does not wait for a late vote, so the fast path is unlikely.
         let has_laggard = subject.groups.iter().any(|group| env.laggards.nodes().count_in(&group.electorate) > 0);
         if !is_enabled || has_laggard || env.semantics.is_blind(&subject.txn.as_ref()?.body) {

@@ -72,9 +72,9 @@ pub use snapshot::{ActiveCoordination, CoordinatorSnapshot};
 
 use protocol::message::{CheckStatusReply, ListKeys, Message, ReplyVerb};
 use protocol::{
-    Ballot, Blob, Cardinality, ClusterVersion, Domain, Effect, Effects, Hooks, Inbox, Machine, Micros, Mutant,
-    NodeClock, NodeId, NodeSet, NotApplied, Note, Now, RequestId, Route, Scope, Semantics, Status, TimerWheel, TxnId,
-    TxnKind, TxnShape, invariant, paranoid,
+    Ballot, Blob, Cardinality, Domain, Effect, Effects, Hooks, Inbox, Machine, Micros, Mutant, NodeClock, NodeId,
+    NodeSet, NotApplied, Note, Now, RequestId, Route, Scope, Semantics, Status, TimerWheel, TxnId, TxnKind, TxnShape,
+    invariant, paranoid,
 };
 use std::sync::Arc;
 
@@ -195,16 +195,6 @@ impl<H: Hooks> Coordinator<H> {
             closure: Closure::default(),
             computations: None,
         }
-    }
-
-    /// The cluster version that the coordinator uses.
-    pub fn version(&self) -> ClusterVersion {
-        self.config.version
-    }
-
-    /// Uses the formats of `version` from now on.
-    pub fn raise_version(&mut self, version: ClusterVersion) {
-        self.config.version = self.config.version.max(version);
     }
 
     /// Number of active and queued coordinations.

@@ -5,7 +5,7 @@ use super::subject::{Round, Subject};
 use super::{Env, Phase, Transition};
 use protocol::excerpt::{self, Omitted};
 use protocol::message::{Apply, ApplyOutcome, ApplyReply, Verb};
-use protocol::{ClusterVersion, Deps, Hooks, Micros, Mutant, NodeId, Outcome, Path, Timestamp, invariant};
+use protocol::{Deps, Hooks, Micros, Mutant, NodeId, Outcome, Path, Timestamp, invariant};
 use std::sync::Arc;
 
 /// The longest delay of `InformDurable` for a transaction that has so many deps at one key, or is so large.
@@ -44,7 +44,7 @@ impl Persisting {
         let round = Round::idle(subject.groups.clone(), env);
         let mut phase = Self { execute_at, deps, outcome, is_announced: false, round };
         let apply = phase.apply(subject, is_recovery);
-        if is_recovery || env.config.version < ClusterVersion::V5 {
+        if is_recovery {
             phase.round = phase.round.begin(subject, env, apply);
         } else {
             phase.send_shortened(subject, env);

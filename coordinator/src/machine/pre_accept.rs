@@ -15,8 +15,8 @@ use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
 use protocol::stamp::{Objection, Stamp};
 use protocol::{
-    ClusterVersion, Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Shed,
-    Timestamp, invariant, paranoid,
+    Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Shed, Timestamp, invariant,
+    paranoid,
 };
 use smallvec::SmallVec;
 
@@ -45,9 +45,7 @@ impl PreAccepting {
         let mut tracker = FastPathTracker::new(subject.groups.clone(), kind, env.config.fast_path).sparing(spared);
         let first_voters = first_voters::choose(subject, env);
         if subject.needs_all_votes() && !env.hooks.mutant(Mutant::BundleTakesFastQuorum) {
-            // A recovery by an earlier release takes the vote of any replica for evidence.
-            let needs_replicas =
-                (subject.is_unanimous() && first_voters.is_empty()) || env.config.version < ClusterVersion::V6;
+            let needs_replicas = subject.is_unanimous() && first_voters.is_empty();
             tracker = tracker.needing(if needs_replicas { subject.replicas() } else { subject.electors() });
         }
         tracker.delay(&not_awaited(subject, env));
@@ -204,7 +202,7 @@ impl PreAccepting {
         self.trace_votes(subject, reached);
         let id = subject.txn_id.as_timestamp();
         subject.stopwatch.has_conflict = self.oks.iter().any(|(_, ok)| !ok.deps_applied || ok.witnessed_at != id);
-        if subject.stopwatch.has_conflict && env.config.version >= ClusterVersion::V6 {
+        if subject.stopwatch.has_conflict {
             let deps = self.oks.iter().map(|(_, ok)| &ok.deps);
             env.slow_keys.contended.observe(env.now.mono, subject.txn_id, deps, env.laggards.distances());
         }

@@ -6,10 +6,9 @@ use super::{Copied, PAUSE, Restored, Transfer, sources, without_wall};
 use crate::{Coordinator, CoordinatorConfig, CoordinatorInput};
 use protocol::message::{Message, Reply, ReplyVerb};
 use protocol::{
-    ClusterVersion, Effect, Effects, Epoch, Hlc, Hooks, Inbox, Machine, Micros, Mutant, NodeClock, NodeId, NodeSet,
-    Range, Semantics, Topology, invariant,
+    Effect, Effects, Epoch, Hlc, Hooks, Inbox, Machine, Micros, Mutant, NodeClock, NodeId, NodeSet, Range, Semantics,
+    Topology, invariant,
 };
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The clock starts up to this many microseconds above the bound, so that two attempts use different ids.
@@ -115,7 +114,6 @@ impl<H: Hooks> Refill<H> {
             ReplyVerb::EntriesFetched(page) if page.gc_before >= self.bound => {
                 transfer.take_entries(from, page, copied);
             }
-            ReplyVerb::RowsFetched(page) if page.gc_before >= self.bound => transfer.take_partitions(page, copied),
             _ => return,
         }
         self.has_rows = true;
@@ -136,13 +134,7 @@ impl<H: Hooks> Refill<H> {
     }
 
     /// Sends the next requests.
-    pub(super) fn turn(
-        &mut self,
-        now: Micros,
-        ballots: &NodeClock,
-        peers: &BTreeMap<NodeId, ClusterVersion>,
-        out: &mut Effects,
-    ) {
+    pub(super) fn turn(&mut self, now: Micros, ballots: &NodeClock, peers: &NodeSet, out: &mut Effects) {
         let now = without_wall(now);
         let mut effects = Effects::default();
         self.coordinator.turn(now, &self.clock, std::mem::take(&mut self.inbox), &mut effects);

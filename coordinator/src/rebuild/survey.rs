@@ -12,15 +12,13 @@
 //! A fenced node is asked but not awaited, unless a shard of this node needs it. It may still run and coordinate, and
 //! hold a lost vote for an id ahead of all other clocks. A replica votes only for ids within the maximum skew of its
 //! clock, so that skew is added to the other answers until the fenced node has given its own.
-//!
-//! An earlier release answers `Close` with its clock and not with its reservation. The maximum skew is added to that.
 
 use super::{PAUSE, without_wall};
 use crate::CoordinatorConfig;
 use protocol::message::{Close, Message, ReplyVerb, Request, Settle, Settled, Verb};
 use protocol::{
-    Cardinality, ClusterVersion, Domain, Effect, Effects, Epoch, Hlc, Micros, NodeClock, NodeId, NodeSet, RESERVATION,
-    Range, Scope, Shard, Topology, TxnId, TxnKind, TxnShape,
+    Cardinality, Domain, Effect, Effects, Epoch, Hlc, Micros, NodeClock, NodeId, NodeSet, RESERVATION, Range, Scope,
+    Shard, Topology, TxnId, TxnKind, TxnShape,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,7 +92,7 @@ impl Survey {
     }
 
     /// Starts the next round if it is due. Neither request changes a replica's state.
-    pub(super) fn ask(&mut self, now: Micros, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
+    pub(super) fn ask(&mut self, now: Micros, peers: &NodeSet, out: &mut Effects) {
         if now < self.next_round || peers.is_empty() {
             return;
         }
@@ -102,7 +100,7 @@ impl Survey {
         let kind = TxnKind::ExclusiveSyncPoint;
         let shape = TxnShape { domain: Domain::Range, kind, cardinality: Cardinality::Any, ..TxnShape::default() };
         let Some(txn_id) = self.config.new_id((without_wall(now), &self.clock), shape) else { return };
-        for peer in peers.keys().copied().filter(|peer| *peer != self.config.node) {
+        for peer in peers.iter().filter(|peer| *peer != self.config.node) {
             let close = Verb::Close(Close { ranges: Vec::new(), bound: END });
             let settle = Verb::Settle(Settle::new(self.ranges_of(peer).collect(), END));
             for verb in [close, settle] {
@@ -117,19 +115,13 @@ impl Survey {
         id.kind().is_sync_point() && self.first < id.hlc() && id.hlc() <= self.clock.last()
     }
 
-    /// Takes a reply of `from`, whose build supports `version`.
-    pub(super) fn on_reply(&mut self, now: Micros, from: NodeId, version: ClusterVersion, verb: ReplyVerb) {
+    /// Takes a reply of `from`.
+    pub(super) fn on_reply(&mut self, now: Micros, from: NodeId, verb: ReplyVerb) {
         let answers = self.answers.entry(from).or_default();
         match verb {
-            ReplyVerb::Closed(closed) if version >= ClusterVersion::V3 => {
+            ReplyVerb::Closed(closed) => {
                 lower(&mut answers.issued, closed.bound);
                 answers.time = Hlc(closed.bound.0.saturating_sub(RESERVATION.0));
-            }
-            ReplyVerb::Closed(closed) => {
-                // Such a peer reports less than its clock while it catches up, so a lower answer is no better.
-                let margin = self.config.max_clock_skew + LEAD;
-                answers.issued.get_or_insert(Hlc(closed.bound.0.saturating_add(margin.0)));
-                answers.time = closed.bound;
             }
             ReplyVerb::Settled(counts) => {
                 lower(&mut answers.recorded, recorded_before(&counts, self.config.period));
@@ -222,21 +214,21 @@ mod tests {
         Survey::new(CoordinatorConfig::new(NodeId(1), Arc::new(Topology::ring(Epoch(1), &nodes).unwrap())), 7)
     }
 
-    fn answer(survey: &mut Survey, node: u32, version: ClusterVersion, clock: u64, periods: &[Period]) {
+    fn answer(survey: &mut Survey, node: u32, clock: u64, periods: &[Period]) {
         let closed = ReplyVerb::Closed(Closed { bound: Hlc(clock * SECOND) });
         let settled = ReplyVerb::Settled(Settled { periods: periods.to_vec(), ..Settled::default() });
         for verb in [closed, settled] {
-            survey.on_reply(Micros(0), NodeId(node), version, verb);
+            survey.on_reply(Micros(0), NodeId(node), verb);
         }
     }
 
     #[test]
     fn the_bound_is_the_highest_reservation_once_every_member_has_answered() {
         let mut survey = survey_of_node_1();
-        answer(&mut survey, 2, ClusterVersion::V3, 100, &[]);
+        answer(&mut survey, 2, 100, &[]);
         assert_eq!((survey.bound(), survey.silent(Micros(0))), (None, [NodeId(3)].into_iter().collect()));
-        answer(&mut survey, 3, ClusterVersion::V3, 105, &[]);
-        answer(&mut survey, 3, ClusterVersion::V3, 106, &[]);
+        answer(&mut survey, 3, 105, &[]);
+        answer(&mut survey, 3, 106, &[]);
         assert_eq!(survey.bound(), Some((NodeId(3), Hlc(105 * SECOND))));
     }
 
@@ -244,20 +236,11 @@ mod tests {
     fn an_id_ahead_of_all_clocks_counts_until_it_is_invalidated() {
         let mut survey = survey_of_node_1();
         let period = Period { number: 9000, ..Period::default() };
-        answer(&mut survey, 2, ClusterVersion::V3, 100, &[Period { open: 1, ..period }]);
-        answer(&mut survey, 3, ClusterVersion::V3, 101, &[]);
+        answer(&mut survey, 2, 100, &[Period { open: 1, ..period }]);
+        answer(&mut survey, 3, 101, &[]);
         assert_eq!(survey.bound(), Some((NodeId(2), Hlc(9001 * SECOND))));
-        answer(&mut survey, 2, ClusterVersion::V3, 102, &[period]);
+        answer(&mut survey, 2, 102, &[period]);
         assert_eq!(survey.bound(), Some((NodeId(3), Hlc(101 * SECOND))));
-    }
-
-    #[test]
-    fn the_clock_of_an_earlier_release_gets_a_margin() {
-        let mut survey = survey_of_node_1();
-        answer(&mut survey, 2, ClusterVersion::V2, 100, &[]);
-        answer(&mut survey, 2, ClusterVersion::V2, 50, &[]);
-        answer(&mut survey, 3, ClusterVersion::V3, 102, &[]);
-        assert_eq!(survey.bound(), Some((NodeId(2), Hlc(110 * SECOND + LEAD.0))));
     }
 
     #[test]
@@ -268,9 +251,9 @@ mod tests {
         let shards = vec![Shard::new(Range::whole(3), replicas)];
         let map = ShardMap { fenced, shards, ..survey.config.topology.map().clone() };
         survey.set_topology(Arc::new(Topology::new(map).unwrap()));
-        answer(&mut survey, 2, ClusterVersion::V3, 100, &[]);
+        answer(&mut survey, 2, 100, &[]);
         assert_eq!(survey.bound(), Some((NodeId(2), Hlc(110 * SECOND))));
-        answer(&mut survey, 3, ClusterVersion::V3, 104, &[]);
+        answer(&mut survey, 3, 104, &[]);
         assert_eq!(survey.bound(), Some((NodeId(3), Hlc(104 * SECOND))));
     }
 }

@@ -1,12 +1,11 @@
 //! Copies the rows of one replica set's shards, one page at a time.
 
-use crate::version1::PartitionCursor;
-use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Message, Piece, Request, RowsFetched, Verb};
+use protocol::message::{EntriesFetched, EntryPosition, FetchEntries, Message, Piece, Request, Verb};
 use protocol::{
-    Bytes, Cardinality, ClusterVersion, Domain, Effect, Effects, Entry, HEADER, Hlc, Key, Micros, NodeClock, NodeId,
-    Now, Participants, Range, RowFormat, Scope, TxnId, TxnKind, TxnShape, UnknownFormat,
+    Bytes, Cardinality, Domain, Effect, Effects, Entry, HEADER, Hlc, Key, Micros, NodeClock, NodeId, NodeSet, Now,
+    Participants, Range, Scope, TxnId, TxnKind, TxnShape,
 };
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// The default time after which a page is requested from the next replica.
 const TIMEOUT: Micros = Micros::from_millis(500);
@@ -29,24 +28,8 @@ const DOUBLINGS_MAX: u32 = 6;
 const BACKOFF_AFTER: usize = 2;
 const BACKOFF_MAX: usize = 7;
 
-/// Data that another replica has sent.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Copied {
-    /// One entry of a partition.
-    Entry(Key, Entry),
-    /// A whole partition, from a replica that runs the first release.
-    Partition(Key, Bytes),
-}
-
-impl Copied {
-    /// The partition and its entries.
-    pub fn into_entries(self, format: &dyn RowFormat) -> Result<(Key, Vec<Entry>), UnknownFormat> {
-        match self {
-            Self::Entry(key, entry) => Ok((key, vec![entry])),
-            Self::Partition(key, partition) => format.split(key.table, &partition).map(|entries| (key, entries)),
-        }
-    }
-}
+/// An entry that another replica has sent, with its partition.
+pub type Copied = (Key, Entry);
 
 #[derive(Debug)]
 /// The copy of some shards from the replicas that have them.
@@ -78,7 +61,6 @@ pub struct Transfer {
     tries: usize,
     /// The header of the partition at `from`, if an earlier page has had it.
     header: Option<(Key, Bytes)>,
-    partitions: PartitionCursor,
     latest: Hlc,
     is_done: bool,
 }
@@ -104,7 +86,6 @@ impl Transfer {
             doublings: 0,
             tries: 1,
             header: None,
-            partitions: PartitionCursor::default(),
             latest: bound,
             is_done,
         }
@@ -150,7 +131,7 @@ impl Transfer {
     }
 
     pub(super) fn has_started(&self) -> bool {
-        self.is_done || self.from.is_some() || self.partitions.has_started()
+        self.is_done || self.from.is_some()
     }
 
     /// Once all rows have arrived: the shards, and the latest execution time in their rows.
@@ -169,19 +150,16 @@ impl Transfer {
     ///
     /// The source of a move sends rows that the header deletes, and the receiver may purge the header between two pages.
     fn repeat_header(&mut self, first: usize, out: &mut Vec<Copied>) {
-        if let (Some((key, header)), Some(Copied::Entry(next, (name, _)))) = (&self.header, out.get(first))
+        if let (Some((key, header)), Some((next, (name, _)))) = (&self.header, out.get(first))
             && key == next
             && **name != *HEADER
         {
-            out.insert(first, Copied::Entry(key.clone(), (Bytes::copy_of(HEADER), header.clone())));
+            out.insert(first, (key.clone(), (Bytes::copy_of(HEADER), header.clone())));
         }
         let unfinished = self.from.as_ref().map(|from| &from.key);
         self.header.take_if(|(key, _)| Some(&*key) != unfinished);
-        for copied in &out[first..] {
-            if let Copied::Entry(key, (name, value)) = copied
-                && **name == *HEADER
-                && Some(key) == unfinished
-            {
+        for (key, (name, value)) in &out[first..] {
+            if **name == *HEADER && Some(key) == unfinished {
                 self.header = Some((key.clone(), value.clone()));
             }
         }
@@ -212,7 +190,7 @@ impl Transfer {
         let mut partial = self.partial.take();
         for Piece { at, bytes, whole } in page.pieces {
             let Some(whole) = whole else {
-                out.push(Copied::Entry(at.key, (at.name, bytes)));
+                out.push((at.key, (at.name, bytes)));
                 continue;
             };
             self.large_bytes = whole.0;
@@ -230,7 +208,7 @@ impl Transfer {
             if (value.len() as u64) < whole.0 {
                 self.partial = Some((whole, value));
             } else {
-                out.push(Copied::Entry(at.key, (at.name, value.into())));
+                out.push((at.key, (at.name, value.into())));
             }
         }
         if self.position().0 != partition.as_ref() {
@@ -247,14 +225,6 @@ impl Transfer {
         if is_other && self.is_restarting {
             self.tries = ASKED_MAX.min(2 * self.tries);
         }
-    }
-
-    /// Like [`Self::take_entries`], for a replica that runs the first release.
-    pub fn take_partitions(&mut self, page: RowsFetched, out: &mut Vec<Copied>) {
-        self.asked.clear();
-        self.latest = self.latest.max(page.latest);
-        self.is_done = page.is_all;
-        self.partitions.advance(page.rows, out);
     }
 
     /// An id for the request of a page; `None` while the clock waits for a reservation.
@@ -280,14 +250,15 @@ impl Transfer {
         }
     }
 
-    /// Requests the next page from a replica of the newest release. Uses the same replica until a request times out.
-    pub fn ask(&mut self, now: Now, hlc: &NodeClock, peers: &BTreeMap<NodeId, ClusterVersion>, out: &mut Effects) {
+    /// Requests the next page from a replica among the `peers`. Uses the same replica until a request times out.
+    pub fn ask(&mut self, now: Now, hlc: &NodeClock, peers: &NodeSet, out: &mut Effects) {
         if self.is_done || (!self.asked.is_empty() && now.mono - self.asked_at < self.wait()) {
             return;
         }
-        let Some(newest) = self.others.iter().filter_map(|other| peers.get(other)).max() else { return };
-        let sources: Vec<NodeId> =
-            self.others.iter().copied().filter(|other| peers.get(other) == Some(newest)).collect();
+        let sources = Vec::from_iter(self.others.iter().copied().filter(|other| peers.contains(*other)));
+        if sources.is_empty() {
+            return;
+        }
         let Some(id) = Self::request_id(now, hlc) else { return };
         if !self.asked.is_empty() {
             self.timeouts += 1;
@@ -295,11 +266,7 @@ impl Transfer {
         self.asked.truncate(ASKED_MAX - 1);
         self.asked.push_front(id);
         self.asked_at = now.mono;
-        let ranges = self.ranges.clone();
-        let verb = match newest {
-            ClusterVersion::V1 => self.partitions.request(ranges),
-            _ => Verb::FetchEntries(FetchEntries { ranges, from: self.from.clone() }),
-        };
+        let verb = Verb::FetchEntries(FetchEntries { ranges: self.ranges.clone(), from: self.from.clone() });
         let message =
             Message::Request(Request { txn_id: id, scope: Scope::Part(Participants::of_keys(Vec::new())), verb });
         let first = sources.iter().position(|source| Some(*source) == self.source).unwrap_or(0);
@@ -314,6 +281,7 @@ impl Transfer {
 mod tests {
     use super::*;
     use protocol::TableId;
+    use std::collections::BTreeMap;
 
     #[test]
     fn each_page_of_a_partition_comes_with_its_header() {
@@ -323,8 +291,7 @@ mod tests {
             ..EntryPosition::start_of(Key::new(3, TableId(64), key))
         });
         let value = Bytes::copy_of(b"value");
-        let entry =
-            |nth: usize| Copied::Entry(positions[nth].key.clone(), (positions[nth].name.clone(), value.clone()));
+        let entry = |nth: usize| (positions[nth].key.clone(), (positions[nth].name.clone(), value.clone()));
         let mut transfer = Transfer::new(Vec::new(), vec![NodeId(2)], Hlc(1));
         for (nth, expected) in [vec![0], vec![0, 1], vec![0, 2], vec![3]].into_iter().enumerate() {
             let pieces = vec![Piece::of(positions[nth].clone(), &value, usize::MAX)];
@@ -337,7 +304,7 @@ mod tests {
 
     /// Copies a value of 20 pieces that changes all the time. Each reply takes `delay` timeouts.
     fn copy_changing_value(sources: &[NodeId], delay: u64, is_lost: impl Fn(u64) -> bool) {
-        let peers = BTreeMap::from_iter(sources.iter().map(|node| (*node, ClusterVersion::LATEST)));
+        let peers = sources.iter().copied().collect();
         let clock = NodeClock::new(NodeId(1), protocol::Epoch(1), Hlc(1));
         clock.reserved(Hlc(u64::MAX / 4));
         let start = EntryPosition::start_of(Key::new(3, TableId(64), b"k"));
@@ -364,7 +331,7 @@ mod tests {
                 transfer.take_purged_alike(source, page, &mut copied);
             }
         }
-        let [Copied::Entry(_, (_, value))] = &copied[..] else { panic!("{transfer:?}") };
+        let [(_, (_, value))] = &copied[..] else { panic!("{transfer:?}") };
         assert_eq!(value[..], [value[0]; 20]);
     }
 
@@ -380,7 +347,7 @@ mod tests {
 
     #[test]
     fn a_source_that_takes_a_minute_gets_few_requests_and_its_first_reply_counts() {
-        let peers = BTreeMap::from([(NodeId(2), ClusterVersion::LATEST)]);
+        let peers = NodeSet::from_iter([NodeId(2)]);
         let clock = NodeClock::new(NodeId(1), protocol::Epoch(1), Hlc(1));
         clock.reserved(Hlc(u64::MAX / 4));
         let mut transfer = Transfer::new(Vec::new(), vec![NodeId(2)], Hlc(1));
@@ -394,7 +361,7 @@ mod tests {
     #[test]
     fn a_partition_of_many_pages_ends_although_every_fifth_request_is_lost() {
         let sources = [NodeId(2), NodeId(3)];
-        let peers = BTreeMap::from(sources.map(|node| (node, ClusterVersion::LATEST)));
+        let peers = NodeSet::from_iter(sources);
         let clock = NodeClock::new(NodeId(1), protocol::Epoch(1), Hlc(1));
         clock.reserved(Hlc(u64::MAX / 4));
         let start = EntryPosition::start_of(Key::new(3, TableId(64), b"k"));

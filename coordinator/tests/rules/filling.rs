@@ -82,10 +82,7 @@ fn a_waiting_bundle_outlasts_the_renewal_of_the_clock_reservation() {
 
 #[test]
 fn a_waiting_bundle_does_not_raise_the_limit_at_the_keys_of_one_that_has_begun() {
-    let mut stage = Stage::write_tuned(3, |config| {
-        config.key_in_flight_max = 1;
-        config.version = ClusterVersion::V3;
-    });
+    let mut stage = Stage::write_tuned(3, |config| config.key_in_flight_max = 1);
     report(&mut stage, 100);
     assert_eq!([2, 3, 3].map(|number| arrive(&mut stage, number)), [vec![1], vec![], vec![]]);
     // Reads have bundles of their own at this version.

@@ -74,11 +74,6 @@ impl Catalog {
         &self.roles
     }
 
-    /// Whether a build before cluster version 5 could not decode it.
-    pub fn needs_version_5(&self) -> bool {
-        self.roles.values().any(|role| !role.limits.is_empty())
-    }
-
     /// The role called `name`.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name)

@@ -126,11 +126,6 @@ impl Rights {
 }
 
 impl Catalog {
-    /// Whether a build before cluster version 4 could not decode it.
-    pub fn needs_version_4(&self) -> bool {
-        self.roles.values().any(|role| !role.hardened.is_empty())
-    }
-
     /// Like `apply` for GRANT and REVOKE, and records what the grant covers afterwards.
     pub(super) fn change_grant(
         &mut self,

@@ -48,9 +48,7 @@
 
 use crate::Coverage;
 use crate::wire::Probe;
-use protocol::{
-    ClusterVersion, Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, TxnId, UnfinishedIds, invariant, paranoid,
-};
+use protocol::{Epoch, Hlc, Hooks, Micros, Mutant, NodeId, NodeSet, TxnId, UnfinishedIds, invariant, paranoid};
 use std::collections::BTreeMap;
 
 /// How long to wait for all nodes before a majority is enough. Each further node lets the copy survive a failure.
@@ -101,8 +99,8 @@ pub struct Barrier {
 
 impl Barrier {
     /// `coverage` must be that of the metadata with this epoch.
-    pub fn new(coverage: Coverage, epoch: Epoch, version: ClusterVersion, hooks: &impl Hooks) -> Self {
-        let pauses = version >= ClusterVersion::V3 && !hooks.mutant(Mutant::BackupTrustsClocks);
+    pub fn new(coverage: Coverage, epoch: Epoch, hooks: &impl Hooks) -> Self {
+        let pauses = !hooks.mutant(Mutant::BackupTrustsClocks);
         Self { coverage, epoch, pauses, point: None, writes: BTreeMap::new(), unfinished: None }
     }
 
@@ -184,18 +182,14 @@ mod tests {
 
     const SHARDS: [[u32; 3]; 2] = [[1, 2, 3], [3, 4, 5]];
 
-    fn barrier() -> Barrier {
-        barrier_at(ClusterVersion::V3)
-    }
-
     fn nodes(ids: &[u32]) -> NodeSet {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    fn barrier_at(version: ClusterVersion) -> Barrier {
+    fn barrier() -> Barrier {
         let parts =
             (1..).zip(SHARDS).map(|(group, ids)| (Range::whole(group), ids.map(NodeId).into_iter().collect(), 2));
-        Barrier::new(Coverage(parts.collect()), Epoch(4), version, &NoHooks)
+        Barrier::new(Coverage(parts.collect()), Epoch(4), &NoHooks)
     }
 
     fn round(of: impl Fn(u32) -> Option<(u64, u64)>) -> BTreeMap<NodeId, Probe> {
@@ -224,14 +218,6 @@ mod tests {
         assert_eq!(frozen(barrier.step(now, round(|_| Some((0, 0))))), None);
         assert_eq!(frozen(barrier.step(now, round(|id| Some((0, u64::from(id == 2)))))), None);
         assert_eq!(frozen(barrier.step(now, round(|id| Some((0, u64::from(id == 2)))))), Some(vec![1, 2, 3, 4, 5]));
-    }
-
-    #[test]
-    fn nodes_of_cluster_version_2_are_only_probed() {
-        let mut barrier = barrier_at(ClusterVersion::V2);
-        assert_eq!(barrier.first_round(), Round::Probe(None));
-        let probe = BarrierStep::Ask(Round::Probe(Some(Hlc(5 + LEAD))), nodes(&[1, 2, 3, 4, 5]));
-        assert_eq!(barrier.step(Micros(0), round(|_| Some((0, 0)))), Ok(probe));
     }
 
     #[test]

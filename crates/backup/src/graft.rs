@@ -7,7 +7,7 @@ use crate::restore::{check_factors, simple_replication, staged_by};
 use crate::{BackupId, TableName, staging_prefix};
 use cluster::Metadata;
 use cql_txn::{Keyspace, Schema, Table, is_system_keyspace, quote_name};
-use protocol::{ClusterVersion, Entry, Key, TableId};
+use protocol::{Entry, Key, TableId};
 use std::collections::BTreeMap;
 
 /// The longest name that a statement on a view accepts.
@@ -25,7 +25,6 @@ pub struct Graft {
     /// Whether that table gets another name or keyspace.
     is_copy: bool,
     staging: String,
-    version: ClusterVersion,
 }
 
 /// Where the rows of a [`Graft`] are loaded.
@@ -95,13 +94,7 @@ impl Graft {
             return Err(format!("{} is the name of an unfinished restore; choose another", keyspace.escape_debug()));
         }
         let staging = staging_prefix(backup) + &keyspace;
-        Ok(Self { source, keyspace, table, is_copy: false, staging, version: ClusterVersion::LATEST })
-    }
-
-    /// Fits the tables to a cluster of this version.
-    #[must_use]
-    pub fn at_version(self, version: ClusterVersion) -> Self {
-        Self { version, ..self }
+        Ok(Self { source, keyspace, table, is_copy: false, staging })
     }
 
     /// Fails if the cluster has too few nodes for the new keyspace.
@@ -152,7 +145,7 @@ impl Graft {
     /// A restored table with a feed sends its consumers to a snapshot. A copy beside the original must not do that to the
     /// consumers of the keyspace. Below cluster version 4, some nodes would let a consumer go on without the rows.
     fn keeps_feed(&self) -> bool {
-        !self.is_copy && self.version >= ClusterVersion::V4
+        !self.is_copy
     }
 
     /// `table` with the user types of `target`, and with the indexes whose names are free there. A copy leaves those names
@@ -269,10 +262,6 @@ impl Graft {
             staged.add_staged(template, target.is_some()).map_err(|error| error.to_string())?;
         } else if staged.keyspaces.len() == current.keyspaces.len() {
             return Ok(None);
-        }
-        if self.version < ClusterVersion::V4 {
-            staged.remove_comments();
-            staged.release_bases();
         }
         staged.version += 1;
         Ok(Some(staged))

@@ -20,6 +20,7 @@
 #![deny(missing_docs)]
 
 mod barrier;
+pub mod command_version;
 mod coverage;
 mod envelope;
 mod files;
@@ -34,7 +35,6 @@ mod load;
 mod manifest;
 mod merge;
 mod moment;
-pub mod older_commands;
 pub mod origin;
 pub mod part;
 pub mod pieces;

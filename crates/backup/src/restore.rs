@@ -90,20 +90,6 @@ impl Restore {
         self.schema.keyspaces.values().filter_map(|keyspace| check_factors(keyspace, metadata).err()).collect()
     }
 
-    /// Fits the schema to a cluster of this version.
-    #[must_use]
-    pub fn at_version(mut self, version: protocol::ClusterVersion) -> Self {
-        if version < protocol::ClusterVersion::V3 {
-            self.schema.remove_feeds();
-        }
-        if version < protocol::ClusterVersion::V4 {
-            self.schema.remove_comments();
-            self.schema.release_bases();
-            self.schema.feed.lineage = None;
-        }
-        self
-    }
-
     /// Makes the feed's cursors differ from those after any other restore of this backup.
     #[must_use]
     pub fn begun_at(mut self, now: protocol::Hlc) -> Self {

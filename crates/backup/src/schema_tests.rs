@@ -1,6 +1,6 @@
 //! Tests of the schemas that restores install.
 
-use crate::{BackupId, Graft, Groups, Manifest, Restore, Segment, SegmentId, Span, serve};
+use crate::{BackupId, Graft, Groups, Manifest, Restore, Segment, SegmentId, Span};
 use cluster::{Member, Metadata};
 use cql_txn::{Action, Ddl, Schema, SchemaLog, apply_ddl};
 use protocol::{Bytes, ChangeKey, ChangeKind, ClusterVersion, Hlc, Key, NodeId, TableId, Token, first_time_at};
@@ -115,12 +115,11 @@ fn a_type_that_would_misread_the_rows_is_refused() {
 #[test]
 fn a_single_table_keeps_its_feed_only_under_its_own_name() {
     let backup = with_table("p int PRIMARY KEY");
-    let has_feed = |name, version| {
-        let graft = table_as(1, &backup, name).at_version(version);
+    let has_feed = |name| {
+        let graft = table_as(1, &backup, name);
         publish(&graft, &stage(&graft, &run(&backup, "DROP TABLE t"))).table("k", name).unwrap().has_feed()
     };
-    assert!(has_feed("t", ClusterVersion::V4));
-    assert!(!has_feed("copy", ClusterVersion::V4) && !has_feed("t", ClusterVersion::V3));
+    assert!(has_feed("t") && !has_feed("copy"));
 }
 
 #[test]
@@ -180,22 +179,17 @@ fn a_whole_restore_leaves_the_capture_of_the_new_cluster_alone() {
         let published = restore.published(&current);
         assert_eq!(published.feed.captures_all, meanwhile);
         assert!(restore.is_published(&published) && !restore.is_published(&current));
-
-        let mut of_old_command = published;
-        of_old_command.remove_feeds();
-        assert_eq!(serve::installed(of_old_command, &current).feed.captures_all, meanwhile);
     }
 }
 
 #[test]
-fn each_whole_restore_has_its_own_lineage_from_version_4() {
+fn each_whole_restore_has_its_own_lineage() {
     let restore = |now| whole(&with_table("p int PRIMARY KEY")).begun_at(Hlc(now));
     let stage = |restore: Restore| restore.staged(&Schema::new(1)).unwrap().unwrap();
     let staged = stage(restore(4));
     assert!(staged.encode().ends_with(b"\x93\x00\xc2\x05"));
     assert_ne!(staged.feed.lineage, stage(restore(8)).feed.lineage);
     assert_eq!(restore(8).published(&staged).feed.lineage, staged.feed.lineage, "a repeated command continues");
-    assert_eq!(stage(restore(4).at_version(ClusterVersion::V3)).feed.lineage, None);
 }
 
 #[test]
@@ -214,31 +208,16 @@ fn a_table_brings_its_unique_index_unless_the_name_is_taken_or_the_type_has_chan
 }
 
 #[test]
-fn below_version_4_a_table_is_restored_only_once_it_has_lost_its_views_and_images() {
-    let backup = run(&with_table("p int PRIMARY KEY, v int"), "CREATE UNIQUE INDEX i ON t (v)");
-    assert!(serve::check_table_features(&backup, ClusterVersion::V3).is_err());
-    let backup = run(&backup, "DROP INDEX i");
-    assert_eq!(serve::check_table_features(&backup, ClusterVersion::V3), Ok(()));
-    let graft = table_as(1, &backup, "u").at_version(ClusterVersion::V3);
-    let published = publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE)));
-    assert!(!published.table("k", "u").unwrap().is_followed());
-}
-
-#[test]
-fn a_filtered_index_is_restored_only_at_version_5_and_with_the_types_that_it_compares() {
+fn a_filtered_index_is_restored_only_with_the_types_that_it_compares() {
     let table = with_table("p int PRIMARY KEY, u int, v frozen<point>");
     let backup = run(&table, "CREATE UNIQUE INDEX i ON t (u) WHERE v = {x: 1}");
-    assert!(serve::check_table_features(&backup, ClusterVersion::V4).unwrap_err().contains("cluster version 5"));
-    assert_eq!(serve::check_table_features(&backup, ClusterVersion::V5), Ok(()));
     let changed = run(&backup, "DROP INDEX i; ALTER TYPE point ADD z int");
     assert!(table_as(1, &backup, "u").staged(&changed).unwrap_err().contains("has no type"));
 }
 
 #[test]
-fn a_strict_table_is_restored_only_at_version_6_and_from_formats_of_its_own() {
+fn a_strict_table_is_restored_from_formats_of_its_own() {
     let backup = run(&with_table("p int PRIMARY KEY, v int"), "ALTER TABLE t WITH strict = true");
-    assert!(serve::check_table_features(&backup, ClusterVersion::V5).unwrap_err().contains("cluster version 6"));
-    assert_eq!(serve::check_table_features(&backup, ClusterVersion::V6), Ok(()));
     let graft = table_as(1, &backup, "u");
     assert!(publish(&graft, &stage(&graft, &run(&Schema::new(1), KEYSPACE))).table("k", "u").unwrap().says_strict());
 

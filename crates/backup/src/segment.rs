@@ -2,10 +2,9 @@
 //!
 //! It is sealed like a [part](crate::part), under the label `changes | from u64 | until u64 | suffix of the name`.
 
-use crate::older_commands::version_of_changes;
 use crate::{Groups, Span, part};
 use cql_txn::SchemaLog;
-use protocol::{Bytes, ChangeKey, ChangeKind, ClusterVersion, Hlc};
+use protocol::{Bytes, ChangeKey, ChangeKind, Hlc};
 use serde::{Deserialize, Serialize};
 
 /// The version of a segment with a view that the nodes of 0.4.0 would maintain wrongly, so that its command restores none.
@@ -14,6 +13,15 @@ const VERSION_WITH_VIEWS: u8 = 3;
 
 /// Like [`VERSION_WITH_VIEWS`], for a strict table, which the nodes of 0.5.0 would treat as an ordinary one.
 const VERSION_WITH_STRICT_TABLES: u8 = 4;
+
+/// The version that a segment needs for this write of the whole schema, if that is not the first.
+fn version_with_schema(write: &[u8]) -> Option<u8> {
+    let schema = SchemaLog::open(write)?.replay(None).ok()??;
+    if schema.tables().any(|(_, table)| table.says_strict()) {
+        return Some(VERSION_WITH_STRICT_TABLES);
+    }
+    schema.tables().any(|(_, table)| table.is_view_of_v5()).then_some(VERSION_WITH_VIEWS)
+}
 
 /// Which changes a segment has. One that lacks a group needs cluster version 4.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -111,11 +119,9 @@ pub struct Segment {
 impl Segment {
     /// The stored form.
     pub fn encode(&self, id: &SegmentId) -> Result<Vec<u8>, String> {
-        let version = match version_of_changes(&self.changes) {
-            Some(ClusterVersion::V6) => VERSION_WITH_STRICT_TABLES,
-            Some(_) => VERSION_WITH_VIEWS,
-            None => part::VERSION,
-        };
+        let is_schema = |key: &[u8]| ChangeKey::decode(key).is_some_and(|key| key.kind == ChangeKind::WholeSchema);
+        let schemas = self.changes.iter().filter(|(key, _)| is_schema(key));
+        let version = schemas.filter_map(|(_, write)| version_with_schema(write)).fold(part::VERSION, Ord::max);
         part::seal(version, &id.label(), self)
     }
 

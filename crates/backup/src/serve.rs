@@ -77,34 +77,3 @@ pub fn check_load(
     }
     Ok(())
 }
-
-/// Fails if a cluster of this version would not maintain the views, unique indexes or row images of `schema`, or would
-/// ignore that a table is strict.
-pub fn check_table_features(schema: &Schema, version: protocol::ClusterVersion) -> Result<(), String> {
-    let of_v5 = schema.views().find(|(_, table, _)| table.is_view_of_v5());
-    let strict = schema.tables().find(|(_, table)| table.says_strict());
-    let (follower, needed) = match (strict, of_v5) {
-        (Some((keyspace, table)), _) => {
-            (Some(format!("strict table {}.{}", keyspace.name, table.name)), protocol::ClusterVersion::V6)
-        }
-        (None, Some((keyspace, _, view))) => (Some(view.title(&keyspace.name)), protocol::ClusterVersion::V5),
-        (None, None) => (schema.first_follower(), protocol::ClusterVersion::V4),
-    };
-    match follower {
-        Some(follower) if version < needed => Err(format!(
-            "{} requires cluster version {}; {}",
-            follower.escape_debug(),
-            needed as u8,
-            protocol::ClusterVersion::HOW_TO_RAISE
-        )),
-        _ => Ok(()),
-    }
-}
-
-/// The schema to store when a restore installs `wanted`. The command of 0.3.0 would end a running capture with it.
-pub fn installed(mut wanted: Schema, current: &Schema) -> Schema {
-    if current.feed.captures_all && wanted.version == current.version + 1 {
-        wanted.feed = wanted.feed.replacing(current.feed);
-    }
-    wanted
-}

@@ -13,7 +13,7 @@ use backup::wire::{Refusal, Request};
 use backup::{BackupId, Load, Stage};
 use cql_txn::REQUESTS_TABLE;
 use cql_txn::by_timestamp::Undecodable;
-use protocol::{ChangeKey, ClusterVersion, Entry, Key, NoHooks};
+use protocol::{ChangeKey, Entry, Key, NoHooks};
 use quorum::backups::{Completion, Finding};
 use std::collections::BTreeMap;
 
@@ -60,9 +60,6 @@ impl Batches {
         batches.first_pass(source).await?;
         if batches.completion.needs_second_pass() {
             batches.second_pass(source).await?;
-        }
-        if batches.completion.has_missing_writes() && nodes.version().await? < ClusterVersion::V4 {
-            return Err(refused("the backup's logged batches need cluster version 4; upgrade all nodes first"));
         }
         let mut doubts = Vec::from_iter(source.full.doubt_about_batches());
         if let count @ 1.. = batches.completion.cut_batches() {

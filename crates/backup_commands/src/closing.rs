@@ -13,7 +13,7 @@ use crate::omissions::Troubled;
 use crate::text::plain;
 use backup::Groups;
 use backup::wire::{Hindrance, Refusal, Reply, Request};
-use protocol::{ClusterVersion, Hlc, Micros, first_time_at};
+use protocol::{Hlc, Micros, first_time_at};
 use std::collections::VecDeque;
 
 /// How long [`close_below`] waits. It is shorter than the time for which a node records writes without a request.
@@ -22,18 +22,10 @@ const TIMEOUT: Micros = Micros::from_secs(60);
 const RETRY_PAUSE: Micros = Micros::from_millis(50);
 
 /// Waits until no further write can commit below `point`, except in the `omitted` groups.
-pub(crate) async fn close_below(
-    nodes: &Nodes,
-    point: Hlc,
-    version: ClusterVersion,
-    omitted: &Troubled,
-) -> Result<(), Error> {
+pub(crate) async fn close_below(nodes: &Nodes, point: Hlc, omitted: &Troubled) -> Result<(), Error> {
     let from = Some(first_time_at(Hlc(point.0.saturating_sub(1))));
-    let request = if version < ClusterVersion::V4 {
-        Request::Changes { from, roles: u64::MAX }
-    } else {
-        Request::ChangesOf { groups: Groups::AllBut(omitted.keys().copied().collect()), from, roles: u64::MAX }
-    };
+    let request =
+        Request::ChangesOf { groups: Groups::AllBut(omitted.keys().copied().collect()), from, roles: u64::MAX };
     let deadline = nodes.env.now().mono + TIMEOUT;
     let mut cause = "they do not advance".to_owned();
     // The trouble that one node reports may be that of its own links.

@@ -18,7 +18,7 @@ use backup::wire::{QuorumStep, Request};
 use backup::{Coverage, Manifest, Omission, Stage};
 use cql_txn::Schema;
 use protocol::message::EntryPosition;
-use protocol::{Bytes, ClusterVersion, Hlc, Key, NodeSet, TableId, Token};
+use protocol::{Bytes, Hlc, Key, NodeSet, TableId, Token};
 use quorum::hardened::quorum_size;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -113,10 +113,6 @@ pub async fn run_on_available(location: &Location, target: &Target, options: Opt
         return run(location, target, options).await;
     }
     let nodes = Nodes::connect(target).await?;
-    if nodes.version().await? < ClusterVersion::V4 {
-        let why = "--skip-unavailable needs cluster version 4; finish the upgrade of all nodes first";
-        return Err(Error::Failed(why.to_owned()));
-    }
     // A missing key of the administrator is the operator's mistake, and no reason to leave tables out.
     if let Err(error @ Error::Config(_)) = Attested::fetch(&nodes).await {
         return Err(error);
@@ -128,16 +124,6 @@ pub async fn run_on_available(location: &Location, target: &Target, options: Opt
     Ok(manifest)
 }
 
-/// Fails if the command would write a format that some node's build cannot restore.
-pub(crate) fn check_version(location: &Location, version: ClusterVersion) -> Result<(), Error> {
-    if location.public_key().is_some() && version < ClusterVersion::V4 {
-        return Err(Error::Failed(
-            "--encrypt-for needs cluster version 4; finish the upgrade of all nodes first".to_owned(),
-        ));
-    }
-    Ok(())
-}
-
 pub(crate) async fn take(
     location: &Location,
     nodes: Nodes,
@@ -145,7 +131,8 @@ pub(crate) async fn take(
     purpose: Purpose,
     tolerance: Option<Tolerance>,
 ) -> Result<Manifest, Error> {
-    check_version(location, nodes.version().await?)?;
+    // A cluster below the floor is refused before anything is written.
+    nodes.version().await?;
     if tolerance.is_none() {
         // It fails now, and not after the other tables, if the administrator's key is missing.
         Attested::fetch(&nodes).await?;
@@ -282,7 +269,7 @@ impl Creation<'_> {
             return Ok(());
         }
         let location = &self.writer.location;
-        let identity = ownership::identity(&self.nodes, self.nodes.version().await?).await?;
+        let identity = ownership::identity(&self.nodes).await?;
         if let Some(manifest) = begun {
             let origin = Origin { at: Hlc(manifest.point_us), schema: schema_of(manifest)? };
             if Ownership::read(location, Some(origin)).await?.excludes(&mut self.nodes, identity).await? {
@@ -381,7 +368,7 @@ impl Creation<'_> {
             _ => self.nodes.available(),
         };
         let has_quorum_snapshot = progress.quorum.is_some();
-        let signers = attested.filter(|of| of.signs_pages).map(|of| &*of.policy);
+        let signers = attested.map(|of| &*of.policy);
         let plan = Plan {
             backup: progress.manifest.id,
             stage,
@@ -425,11 +412,6 @@ impl Creation<'_> {
                 is_copied = false;
             }
             let Some(attested) = attested.filter(|_| !is_copied) else { return Ok(()) };
-            if !attested.signs_pages {
-                self.nodes
-                    .env
-                    .log("warning: before cluster version 3, the nodes do not sign the pages of hardened tables");
-            }
             let policy = &attested.policy;
             let groups: BTreeSet<u8> =
                 policy.definitions().tables().map(|(keyspace, table)| keyspace.group_of(table)).collect();

@@ -12,7 +12,7 @@ use backup::serve::PLACEMENT_CHANGED;
 use backup::wire::{Mark, Request};
 use backup::{BackupId, Graft, Place};
 use cql_txn::Schema;
-use protocol::{Bytes, ClusterVersion};
+use protocol::Bytes;
 
 /// How often the rows are loaded while keyspaces come and go, as those of other restores do.
 const LOADS_MAX: usize = 16;
@@ -40,14 +40,10 @@ pub(crate) async fn prepare(
         NewName::Table(table) => Graft::new(id, &schema, table.clone()),
         NewName::Keyspace(keyspace) => Graft::of_keyspace(id, &schema, keyspace.clone(), factor),
     };
-    let version = nodes.version().await?;
-    backup::serve::check_table_features(&schema, version).map_err(refused)?;
-    let graft = graft.map_err(refused)?.at_version(version);
+    nodes.version().await?;
+    let graft = graft.map_err(refused)?;
     graft.staged(&nodes.schema).map_err(refused)?;
     check_shortages(nodes, graft.check_nodes(&nodes.cluster.metadata).err().as_slice()).await?;
-    if version < ClusterVersion::V3 {
-        return Err(refused("--as needs cluster version 3; finish the upgrade of all nodes first"));
-    }
     if !nodes.has_all() {
         return Err(nodes.error("nothing was changed: a restore needs every node"));
     }

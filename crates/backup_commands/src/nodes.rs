@@ -91,7 +91,7 @@ async fn ask(env: &Env, connection: &Connection, request: &Request) -> Result<Re
         _ => TIMEOUT,
     };
     let encoded = cluster::encode(&PREFIX, request);
-    if !pieces::is_large(&encoded) || !takes_pieces(env, connection).await {
+    if !pieces::is_large(&encoded) {
         return relay(env, connection, encoded, limit).await;
     }
     let mut reply = Reply::Done;
@@ -99,11 +99,6 @@ async fn ask(env: &Env, connection: &Connection, request: &Request) -> Result<Re
         reply = relay(env, connection, cluster::encode(&PREFIX, &Request::Piece(piece)), limit).await?;
     }
     Ok(reply)
-}
-
-async fn takes_pieces(env: &Env, connection: &Connection) -> bool {
-    let reply = relay(env, connection, cluster::encode(&PREFIX, &Request::Version), TIMEOUT).await;
-    matches!(reply, Ok(Reply::Version(number)) if number >= ClusterVersion::V3 as u8)
 }
 
 /// Sends a request, and fetches all pieces of its answer.
@@ -245,18 +240,20 @@ impl Nodes {
     /// The active cluster version, which is at least 2 if the nodes serve backups.
     pub(crate) async fn version(&self) -> Result<ClusterVersion, Error> {
         let answers = self.relay_to_all(&cluster::encode(&PREFIX, &Request::Version)).await?;
-        let version = |answer: &Vec<u8>| match decode(answer) {
-            Ok(Reply::Version(number)) => ClusterVersion::at_most(number),
-            _ => ClusterVersion::V2,
+        let number = |answer: &Vec<u8>| match decode(answer) {
+            Ok(Reply::Version(number)) => Some(number),
+            _ => None,
         };
-        Ok(answers.values().map(version).max().unwrap_or(ClusterVersion::V2))
+        match answers.values().filter_map(number).max().unwrap_or(ClusterVersion::FLOOR as u8) {
+            number if number >= ClusterVersion::FLOOR as u8 => Ok(ClusterVersion::at_most(number)),
+            number => Err(Error::Failed(format!(
+                "the cluster is at version {number}, which this command is too new for; use the `accordd backup` of its release"
+            ))),
+        }
     }
 
     /// Whether every node that answers accepts keyspaces with more replicas than nodes.
     pub(crate) async fn allow_missing_replicas(&self) -> Result<bool, Error> {
-        if self.version().await? < ClusterVersion::V4 {
-            return Ok(false);
-        }
         let answers = self.relay_to_all(&cluster::encode(&PREFIX, &Request::AllowsMissingReplicas)).await?;
         Ok(answers.values().all(|answer| decode(answer) == Ok(Reply::AllowsMissingReplicas(true))))
     }
@@ -400,9 +397,7 @@ impl Nodes {
         let mut asked: FuturesUnordered<_> =
             self.connections.keys().map(|node| ask(*node, survey.request().to_vec())).collect();
         while let Some((node, reply)) = asked.next().await {
-            if let Some(further) = survey.on_reply(node, reply.as_deref().map_err(String::clone)) {
-                asked.push(ask(node, further));
-            }
+            survey.on_reply(node, reply.as_deref().map_err(String::clone));
         }
     }
 

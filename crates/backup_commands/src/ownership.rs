@@ -7,7 +7,6 @@ use backup::Manifest;
 use backup::origin::{Origin, Owner};
 use backup::wire::{Reply, Request};
 use cluster::identity::Identity;
-use protocol::ClusterVersion;
 
 /// What is known of the cluster that has written to a location.
 #[derive(Clone, Default)]
@@ -18,8 +17,8 @@ pub(crate) struct Ownership {
 }
 
 /// `None` below cluster version 5, and without Accord.
-pub(crate) async fn identity(nodes: &Nodes, version: ClusterVersion) -> Result<Option<Identity>, Error> {
-    if version < ClusterVersion::V5 || nodes.are_hardened_only() {
+pub(crate) async fn identity(nodes: &Nodes) -> Result<Option<Identity>, Error> {
+    if nodes.are_hardened_only() {
         return Ok(None);
     }
     let mut cause = String::new();

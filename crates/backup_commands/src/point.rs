@@ -137,7 +137,7 @@ async fn attempt(
     };
     coverage.check(&nodes.available()).map_err(|why| refusal(nodes, &why))?;
     let version = nodes.version().await?;
-    let mut barrier = Barrier::new(coverage.clone(), nodes.cluster.epoch(), version, &NoHooks);
+    let mut barrier = Barrier::new(coverage.clone(), nodes.cluster.epoch(), &NoHooks);
     // The changes that continue a backup begin at its point, and would never bring a transaction that it lacks.
     if !troubled.is_empty() && purpose == Purpose::Single && version >= ClusterVersion::V7 {
         barrier = barrier.leaving_out_stuck();
@@ -147,11 +147,10 @@ async fn attempt(
     } else {
         Request::PinWithout(id, troubled.keys().copied().collect())
     };
-    let needs_snapshot = |schema: &Schema| version >= ClusterVersion::V4 && may_have_batches(schema);
-    let mut quorum = if needs_snapshot(&nodes.schema) { Some(QuorumSnapshot::begin(nodes, id).await) } else { None };
+    let mut quorum = if may_have_batches(&nodes.schema) { Some(QuorumSnapshot::begin(nodes, id).await) } else { None };
     nodes.pin(&pin, &coverage).await;
     let closes = purpose == Purpose::Capture && !nodes.env.mutant(Mutant::PointLeftOpen);
-    let closing = closes.then_some((version, &troubled));
+    let closing = closes.then_some(&troubled);
     let (point, frozen) = match freeze(nodes, id, barrier, deadline, closing).await? {
         Ok(frozen) => frozen,
         Err(why) => return Ok(Err(why)),
@@ -177,12 +176,9 @@ async fn attempt(
     }
     let ended = match &mut quorum {
         Some(quorum) => quorum.end(nodes, &mut manifest, &schema, tolerance.is_some()).await,
-        None if needs_snapshot(&schema) => Err("a table is being created".to_owned()),
+        None if may_have_batches(&schema) => Err("a table is being created".to_owned()),
         None => Ok(()),
     };
-    if version < ClusterVersion::V3 {
-        nodes.env.log("warning: until all nodes are upgraded, the point is only as exact as their clocks");
-    }
     Ok(ended.map(|()| Point { manifest, coverage, frozen, quorum }))
 }
 
@@ -193,7 +189,7 @@ async fn freeze(
     id: BackupId,
     mut barrier: Barrier,
     deadline: Micros,
-    closing: Option<(ClusterVersion, &Troubled)>,
+    closing: Option<&Troubled>,
 ) -> Result<Result<(Hlc, NodeSet), String>, Error> {
     let mut round = barrier.first_round();
     let mut asked = nodes.available();
@@ -216,8 +212,8 @@ async fn freeze(
             }
             Ok(BarrierStep::Ask(next, remaining)) => {
                 nodes.release_soon(id, &asked.without(&remaining));
-                if let (Round::Resume(point), Some((version, omitted))) = (&round, closing) {
-                    close_below(nodes, *point, version, omitted).await?;
+                if let (Round::Resume(point), Some(omitted)) = (&round, closing) {
+                    close_below(nodes, *point, omitted).await?;
                 }
                 round = next;
                 asked = remaining;

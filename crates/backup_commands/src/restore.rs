@@ -5,7 +5,7 @@
 
 use crate::batches::Batches;
 use crate::effects::Administrator;
-use crate::loading::{advance_time, await_placement, install, is_far_behind, load, require, unfinished};
+use crate::loading::{advance_time, await_placement, install, load, require, unfinished};
 use crate::nodes::Nodes;
 use crate::parts::schema_of;
 use crate::source::{self, Source, State};
@@ -18,7 +18,7 @@ use backup::wire::{Mark, Reply, Request};
 use backup::{BackupId, Choice, Graft, Manifest, Restore, Subject, TableName};
 use cluster::{Cluster, Member};
 use cql_txn::{Keyspace, Schema};
-use protocol::{Bytes, ClusterVersion, Hlc, Topology};
+use protocol::{Bytes, Hlc, Topology};
 use std::collections::BTreeSet;
 
 /// The name under which a table or a keyspace goes into a cluster that is in use.
@@ -150,23 +150,18 @@ pub async fn run(
 
 /// A node without logins refuses all clients once the cluster has roles, so it would end the restore that `installs_roles`.
 async fn check_logins(nodes: &Nodes, installs_roles: bool) -> Result<(), Error> {
-    let finding = if nodes.version().await? < ClusterVersion::V5 {
-        "unless this cluster requires logins,"
-    } else {
-        let replies = nodes.try_each(nodes.to_all(&Request::HasLogins)).await;
-        let Some((node, _)) = replies.iter().find(|(_, reply)| *reply == Ok(Reply::Flag(false))) else { return Ok(()) };
-        if installs_roles {
-            return Err(refused(format!(
-                "the backup has roles, but node {} has no logins; set [auth] enabled = true on all nodes, or pass \
-                 --skip-roles to let anyone use the restored tables",
-                node.0
-            )));
-        }
-        "this cluster requires no login, so"
-    };
-    nodes
-        .env
-        .log(&format!("warning: the backup has roles, but {finding} anyone can read and write the restored tables"));
+    let replies = nodes.try_each(nodes.to_all(&Request::HasLogins)).await;
+    let Some((node, _)) = replies.iter().find(|(_, reply)| *reply == Ok(Reply::Flag(false))) else { return Ok(()) };
+    if installs_roles {
+        return Err(refused(format!(
+            "the backup has roles, but node {} has no logins; set [auth] enabled = true on all nodes, or pass \
+             --skip-roles to let anyone use the restored tables",
+            node.0
+        )));
+    }
+    nodes.env.log(
+        "warning: the backup has roles, but this cluster requires no login, so anyone can read and write the restored tables",
+    );
     Ok(())
 }
 
@@ -203,12 +198,11 @@ async fn prepare(
     options: &Options,
     administrator: Option<&mut Box<dyn Administrator + '_>>,
 ) -> Result<Prepared<'static>, Error> {
-    let version = nodes.version().await?;
+    nodes.version().await?;
     let now = nodes.descriptions.values().map(|of| of.now).max().unwrap_or_default();
-    backup::serve::check_table_features(&schema_of(manifest)?, version).map_err(refused)?;
     let restore = Restore::new(manifest, &nodes.cluster.metadata, options.replication_factor).map_err(refused)?;
     check_shortages(nodes, &restore.shortages(&nodes.cluster.metadata)).await?;
-    let restore = Box::new(restore.at_version(version).begun_at(now));
+    let restore = Box::new(restore.begun_at(now));
     if let Err(why) = restore.staged(&nodes.schema) {
         let is_own = nodes.descriptions.values().all(|of| of.mark.is_some_and(|mark| mark.backup == manifest.id));
         let is_done = is_own && restore.is_published(&nodes.schema);
@@ -251,9 +245,8 @@ async fn prepare_hardened(
     options: &Options,
     administrator: Option<&mut Box<dyn Administrator + '_>>,
 ) -> Result<Option<Box<Topology>>, Error> {
-    let version = nodes.version().await?;
     let has_policy = nodes.policies().await?.values().any(Option::is_some);
-    check_nodes(nodes, manifest, version, has_policy).map_err(|why| nodes.error(&refused(why).to_string()))?;
+    check_nodes(nodes, manifest, has_policy).map_err(|why| nodes.error(&refused(why).to_string()))?;
     let has_hardened = !manifest.policy.is_empty() && !options.skip_hardened;
     check_old_nodes_are_shut_out(nodes, manifest, has_hardened).map_err(refused)?;
     if !has_hardened {
@@ -330,17 +323,10 @@ async fn restore_whole(
 }
 
 /// Fails unless every member is up, can reach the backup's time, and has nothing that is not from this backup.
-fn check_nodes(nodes: &Nodes, manifest: &Manifest, version: ClusterVersion, has_policy: bool) -> Result<(), String> {
-    let can_advance = version >= ClusterVersion::V3;
+fn check_nodes(nodes: &Nodes, manifest: &Manifest, has_policy: bool) -> Result<(), String> {
     for (node, _) in nodes.cluster.metadata.nodes() {
         let id = node.0;
         let found = nodes.descriptions.get(&node).ok_or("a restore needs every node")?;
-        if !can_advance && is_far_behind(found.now.0, manifest) {
-            let point = date(manifest.point_us);
-            return Err(format!(
-                "the clock of node {id} is behind the backup's time, {point}; correct it, or upgrade all nodes"
-            ));
-        }
         if let Some(mark) = found.mark.filter(|mark| mark.backup != manifest.id) {
             return Err(format!("node {id} has data of backup {}; a restore needs a new cluster", mark.backup));
         }

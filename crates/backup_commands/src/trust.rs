@@ -15,8 +15,6 @@ use std::sync::Arc;
 /// The policy that all but f members have attested to be current.
 pub(crate) struct Attested {
     pub(crate) policy: Arc<Policy>,
-    /// Whether all members can sign their pages. Nodes of release 0.2.0 cannot.
-    pub(crate) signs_pages: bool,
 }
 
 /// The cluster and the administrator whose signature a policy must have.
@@ -56,7 +54,7 @@ impl Attested {
         let unknown = "the cluster has hardened tables; pass --config to verify them, or --skip-hardened";
         let signer = nodes.target.signer.clone().ok_or_else(|| Error::Config(unknown.to_owned()))??;
         let known = signer.newest_policy(signed.iter().map(|signed| &signed[..]))?;
-        let trust = Trust { cluster: signer.cluster, admin: signer.admin, accepts_unsigned: true, mutant: None };
+        let trust = Trust { cluster: signer.cluster, admin: signer.admin, mutant: None };
         let mut survey = Survey::after(trust, nonce(&nodes.env)?, known);
         nodes.survey(&mut survey).await;
         survey.check_current().map_err(|why| {
@@ -69,7 +67,7 @@ impl Attested {
                 "hardened tables are moving; finish that with `accordd hardened move`".to_owned(),
             ));
         }
-        Ok(Some(Self { policy, signs_pages: survey.has_version_3() }))
+        Ok(Some(Self { policy }))
     }
 }
 

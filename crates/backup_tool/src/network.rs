@@ -78,7 +78,7 @@ impl Network for Sockets {
         Box::pin(async move {
             let options = ConnectOptions {
                 credentials: self.0.credentials.clone(),
-                driver_name: backup::older_commands::driver_name(),
+                driver_name: backup::command_version::driver_name(),
                 ..ConnectOptions::default()
             };
             match Connection::connect_with_tls(&address, &options, self.0.tls.as_ref()).await {

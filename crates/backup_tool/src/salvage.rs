@@ -194,7 +194,7 @@ impl Remnant {
                 member.identity = Bytes::copy_of(&record.encode());
             }
         }
-        metadata.encode_without_identity().into()
+        metadata.encode_for_backups(protocol::ClusterVersion::FLOOR).into()
     }
 
     /// The schema and the topology of a stage's tables; `None` without hardened tables.

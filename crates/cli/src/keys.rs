@@ -77,8 +77,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if config.security.mac == Mac::Off {
         return Err(Error::Config("the nodes have no keys, because [security] mac is off".into()));
     }
-    let (mut admin, secret_file) = administrator_of(&config, args.admin_secret.clone(), &args.security)?;
-    admin.accepts_unsigned = false;
+    let (admin, secret_file) = administrator_of(&config, args.admin_secret.clone(), &args.security)?;
     let _lock = lock(&secret_file).map_err(|error| Error::Failed(format!("{}: {error}", secret_file.display())))?;
     let keys = Keys { admin, policy_file: secret_file.with_extension("policy") };
     super::runtime()?.block_on(async {

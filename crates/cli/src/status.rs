@@ -467,20 +467,6 @@ mod tests {
     }
 
     #[test]
-    fn full_journal_lost_link_and_blocked_transaction_of_released_nodes_are_reported() {
-        let mut nodes = vec![node(1), node(2), node(3)];
-        if let Some(figures) = &mut nodes[0].figures {
-            (figures.journal_bytes, figures.oldest_blocked_us) = (950, 20_000_000);
-        }
-        nodes[0].problems = problems::of_released_node(1, nodes[0].figures.as_ref().expect("figures"));
-        nodes[1].peers[0].connected = false;
-        let problems = report(nodes).problems;
-        assert_eq!(problems.len(), 3, "{problems:?}");
-        assert!(problems[1].contains("journal of node 1 holds 950 of 1000") && problems[2].contains("for 20 s"));
-        assert!(problems[0].starts_with("node 2 has no link to node 1"), "{problems:?}");
-    }
-
-    #[test]
     fn a_node_with_a_replaced_key_does_not_blame_the_others() {
         let mut nodes = vec![node(1), node(2), node(3)];
         for node in &mut nodes {

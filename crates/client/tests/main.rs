@@ -6,15 +6,6 @@ mod proof_format;
 mod transactions;
 #[rustfmt::skip]
 #[allow(dead_code, deprecated, clippy::all, reason = "the program is frozen, and the test is that it compiles")]
-mod program_554b340;
-#[rustfmt::skip]
-#[allow(dead_code, deprecated, clippy::all, reason = "the program is frozen, and the test is that it compiles")]
-mod program_6dc3186d;
-#[rustfmt::skip]
-#[allow(dead_code, deprecated, clippy::all, reason = "the program is frozen, and the test is that it compiles")]
-mod program_6ff301bf;
-#[rustfmt::skip]
-#[allow(dead_code, deprecated, clippy::all, reason = "the program is frozen, and the test is that it compiles")]
 mod program_962fb792;
 #[rustfmt::skip]
 #[allow(dead_code, clippy::all, reason = "the program is frozen, and the test is that it compiles")]

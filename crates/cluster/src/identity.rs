@@ -6,7 +6,7 @@
 
 use crate::Metadata;
 use cql_txn::{FeedState, Schema};
-use protocol::{ClusterVersion, FastFloor, Hlc, NodeSet, Sealing, Trust};
+use protocol::{ClusterVersion, Hlc, Sealing};
 use serde::{Deserialize, Serialize};
 
 /// What one cluster has for its whole life.
@@ -31,13 +31,7 @@ impl Metadata {
         self.feed_floor.get_or_insert_default();
     }
 
-    /// The stored form that the backup commands of all releases can read.
-    pub fn encode_without_identity(&self) -> Vec<u8> {
-        self.encode_for_backups(ClusterVersion::V2)
-    }
-
-    /// Like [`Self::encode_without_identity`], but with the blames and the electorates' details if the command's
-    /// `supported` version has them.
+    /// The stored form for a backup, as a command that supports this version can read it. It has no identity.
     pub fn encode_for_backups(&self, supported: ClusterVersion) -> Vec<u8> {
         let feed_floor = self.feed_floor.filter(|floor| *floor > Hlc(0));
         let mut plain = Self { feed_floor, identity: None, is_spread: false, ..self.clone() };
@@ -53,16 +47,6 @@ impl Metadata {
                 }
                 for set in std::iter::once(&mut placement.current).chain(&mut placement.pending) {
                     set.is_slow = false;
-                }
-            }
-        }
-        if supported < ClusterVersion::V6 {
-            plain.map.trust = Trust::default();
-            plain.map.fast_floor = FastFloor::default();
-            for placement in plain.map.shards.iter_mut().flat_map(|shard| &mut shard.placements) {
-                placement.sealing = Sealing::Open;
-                for set in std::iter::once(&mut placement.current).chain(&mut placement.pending) {
-                    set.absent = NodeSet::new();
                 }
             }
         }
@@ -91,7 +75,7 @@ mod tests {
         new.identify(Hlc(6), &schema);
         assert!(new.encode().ends_with(b"\xc0\x00\x92\x05\xc3"));
         assert_eq!(Cluster::decode(&new.encode()).unwrap().metadata, new);
-        assert_eq!(new.encode_without_identity(), first.encode());
+        assert_eq!(new.encode_for_backups(ClusterVersion::FLOOR), first.encode());
         assert_ne!(new.id_for_cursors([7; 16]), [7; 16]);
 
         schema.feed.changed_at = Hlc(1);

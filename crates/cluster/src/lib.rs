@@ -60,3 +60,6 @@ pub fn encode(prefix: &[u8], value: &impl serde::Serialize) -> Vec<u8> {
     rmp_serde::encode::write(&mut bytes, value).expect("encoding into a vector cannot fail");
     bytes
 }
+
+/// Why the nodes cannot change while a founder waits to be admitted.
+pub const NOT_FOUNDED: &str = "the cluster has not been founded yet; start the other nodes first";

@@ -71,23 +71,13 @@ impl Status {
         self.epoch <= epoch && self.schema >= version && enforced.covers(version, group)
     }
 
-    /// The status as it is sent at cluster version 5.
-    pub(crate) fn at_version_5(mut self) -> Self {
+    /// The status as it is sent.
+    pub(crate) fn for_sending(mut self) -> Self {
         if self.stores.by_group.is_some() {
             // The fields are encoded by their position.
             self.stores.views_enforced.get_or_insert(0);
         }
         self
-    }
-
-    /// The status without the fields that need cluster version 5.
-    pub(crate) fn at_version_4(self) -> Self {
-        Self { stores: StoreReport { by_group: None, ..self.stores }, ..self }
-    }
-
-    /// The status without the fields that need cluster version 3.
-    pub(crate) fn at_version_2(self) -> Self {
-        Self { stores: StoreReport { supported: None, by_group: None, ..self.stores }, work: None, ..self }
     }
 
     /// Completes "node 3 ..." while it compares its rows.
@@ -195,15 +185,13 @@ mod tests {
     }
 
     #[test]
-    fn the_status_is_pinned_at_each_cluster_version() {
+    fn the_status_is_pinned() {
         let stores = StoreReport { supported: Some(Hlc(5)), ..StoreReport::default() };
         let newer = Status { stores, work: Some(6), ..Status::default() };
         let drops = Enforced { version: 7, except: [2, 64].into_iter().collect() };
         let held_up =
             Status { stores: StoreReport { by_group: Some((drops, Enforced::default())), ..stores }, ..newer };
-        assert_eq!(held_up.at_version_4(), newer);
         let pins = [
-            (newer.at_version_2(), r"\x99\x00\x00\x94\x00\x00\xc0\x00\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00"),
             (newer, r"\x9a\x00\x00\x95\x00\x00\xc0\x00\x05\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06"),
             (
                 Status { rejoin: Some(Rejoin { percent: 7, seconds_left: Some(8) }), ..newer },
@@ -214,7 +202,7 @@ mod tests {
                 r"\x9a\x00\x00\x96\x00\x00\xc0\x00\x05\t\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06",
             ),
             (
-                held_up.at_version_5(),
+                held_up.for_sending(),
                 concat!(
                     r"\x9a\x00\x00\x97\x00\x00\xc0\x00\x05\x00\x92\x92\x07\x94\x04\x01\x00\x00\x92\x00\x94\x00\x00\x00\x00",
                     r"\xc2\xc2\xc2\xa3Low\x00\x93\x00\x00\x00\x06"

@@ -225,14 +225,14 @@ mod tests {
         let stalled = pinned.concat().replace(r"\x91\x94\x93", r"\x91\x95\x93").replace(r"\xc2", r"\xc2\xc3");
         assert_eq!(metadata.encode().escape_ascii().to_string(), stalled);
         assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
-        assert_eq!(metadata.encode_without_identity(), bytes);
+        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::FLOOR), bytes);
 
         metadata.map.losses.push(protocol::Loss::rebuilt(protocol::Range::whole(1), Hlc(7)));
         let loss = r"\xc3\x91\x92\x93\x01\xc0\xcf\x7f\xff\xff\xff\xff\xff\xff\xff\x07";
         let with_loss = stalled.replace(r"\x94\x95\x01", r"\x94\x96\x01").replace(r"\xc3", loss);
         assert_eq!(metadata.encode().escape_ascii().to_string(), with_loss);
         assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
-        assert_eq!(metadata.encode_without_identity(), bytes);
+        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::FLOOR), bytes);
 
         metadata.map.losses[0].abandoned_in = Epoch(8);
         let abandoned =
@@ -261,7 +261,7 @@ mod tests {
         );
         assert_eq!(crate::encode(&[], placements).escape_ascii().to_string(), pinned);
         assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
-        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::V6), plain);
+        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::FLOOR), plain);
     }
 
     #[test]
@@ -291,6 +291,6 @@ mod tests {
         metadata.core.insert("a".to_owned());
         assert!(metadata.encode().ends_with(b"\xc3\xc3\x91\xa1a"));
         assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
-        assert_eq!(metadata.encode_without_identity(), plain);
+        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::FLOOR), plain);
     }
 }

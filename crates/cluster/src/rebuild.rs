@@ -1,7 +1,7 @@
 //! The rebuild of a node in a cluster whose metadata may change meanwhile.
 //!
 //! [`Rebuild`] runs the protocol: it needs the other nodes, and is complete once it has copied all shards of this one.
-//! This module adds the handling of epochs and peers' versions, and names the keyspaces whose rows cannot be restored.
+//! This module adds the handling of epochs, and names the keyspaces whose rows cannot be restored.
 
 mod doubt;
 mod loss;
@@ -12,7 +12,7 @@ pub use loss::Loss;
 use coordinator::{CoordinatorConfig, Copied, Rebuild, Rebuilt, Waiting};
 use loss::LossCheck;
 use protocol::message::Message;
-use protocol::{ClusterVersion, Effects, Epoch, Hooks, Key, Micros, NodeId, Now, Semantics, Topology, invariant};
+use protocol::{Effects, Epoch, Hooks, Key, Micros, NodeId, Now, Semantics, Topology, invariant};
 use std::sync::Arc;
 
 /// The state machine of `accordd rebuild`.
@@ -49,10 +49,9 @@ impl<H: Hooks> NodeRebuild<H> {
         }
     }
 
-    /// Records that `peer`, whose build supports cluster version `supported`, has admitted this node. Only such peers
-    /// are asked for the bound and for rows.
-    pub fn on_admitted(&mut self, peer: NodeId, supported: u8) {
-        self.rebuild.set_peer_version(peer, ClusterVersion::at_most(supported));
+    /// See [`Rebuild::add_peer`].
+    pub fn on_admitted(&mut self, peer: NodeId) {
+        self.rebuild.add_peer(peer);
     }
 
     /// Processes messages, each with its sender's epoch, and emits `Send` and `Fatal` effects. The host must also call
@@ -139,7 +138,7 @@ mod tests {
             let mut rebuild = NodeRebuild::new(config, Arc::new(cql_txn::CqlSemantics), NoHooks, key, 7);
             let up: NodeSet = [2, 3].map(NodeId).into_iter().collect();
             for peer in up.iter() {
-                rebuild.on_admitted(peer, ClusterVersion::LATEST as u8);
+                rebuild.on_admitted(peer);
             }
             let now = Now { mono: Micros(0), wall };
             Self { rebuild, schema, up, reserved: [RESERVED; 2], gc_before: Hlc(0), forgotten: Hlc(0), now }

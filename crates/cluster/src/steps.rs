@@ -146,17 +146,11 @@ pub(crate) struct Planner<'a, H> {
     pub(crate) dispute: Option<fencing::Dispute>,
     /// The shards in which the replicas that are not bypassed have applied all transactions of earlier placements.
     pub(crate) matching: Option<&'a BTreeSet<Range>>,
-    /// How often those replicas have been asked. `None` before cluster version 5, when a bypass waits without a limit.
-    pub(crate) compared_rounds: Option<u32>,
-    /// Whether every node can read a learning placement.
-    pub(crate) allows_learners: bool,
-    /// See [`crate::Local::compares_rows`].
-    pub(crate) compares_rows: bool,
-    /// Whether every node knows absent replicas, sealed placements and spread metadata, which need cluster version 6.
-    pub(crate) adapts: bool,
+    /// How often those replicas have been asked.
+    pub(crate) compared_rounds: u32,
     /// Whether this node has heard all participants for `fence_after`. It may itself be one that was absent.
     pub(crate) is_steady: bool,
-    /// `None` if they are turned off, or some node does not know them.
+    /// `None` if they are turned off.
     pub(crate) copysets: Option<Copysets>,
     /// See [`Cluster::is_move_reverted`].
     pub(crate) is_move_reverted: bool,
@@ -296,7 +290,7 @@ impl<H: Hooks> Planner<'_, H> {
             return None;
         }
         let mut next = self.metadata().clone();
-        if self.adapts && self.cluster.topology.is_electing() {
+        if self.cluster.topology.is_electing() {
             next.map.fast_floor.schema = self.schema.version;
         }
         let is_blocked = |shard: &Shard| self.cluster.topology.is_blocked(shard);
@@ -472,7 +466,7 @@ impl<H: Hooks> Planner<'_, H> {
 
     /// Lets the metadata of an upgraded cluster move, if one data centre or rack has too much of it.
     fn spread(&self) -> Option<Metadata> {
-        if !self.adapts || self.metadata().is_spread {
+        if self.metadata().is_spread {
             return None;
         }
         let next = Metadata { is_spread: true, ..self.metadata().clone() };
@@ -567,8 +561,8 @@ impl<H: Hooks> Planner<'_, H> {
                 .as_ref()
                 .is_none_or(|new| new.nodes == current.nodes && new.fenced.without(&current.fenced).is_empty())
         };
-        let is_rejoin = self.compares_rows && shards.iter().map(Shard::latest).all(only_takes_back);
-        if has_receivers && !is_rejoin && self.allows_learners && !self.hooks.mutant(Mutant::JoinerVotesAtOnce) {
+        let is_rejoin = shards.iter().map(Shard::latest).all(only_takes_back);
+        if has_receivers && !is_rejoin && !self.hooks.mutant(Mutant::JoinerVotesAtOnce) {
             for placement in shards.iter_mut().filter_map(|shard| shard.placements.last_mut()) {
                 placement.is_learning = placement.pending.is_some();
             }

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_form_is_pinned_and_hidden_from_older_backup_commands() {
+    fn the_stored_form_is_pinned() {
         let plain = metadata(&[1, 2, 3], None);
         let mut metadata = plain.clone();
         metadata.judge(&Judgement { rebuilds: [(NodeId(2), 9)].into(), is_all_equal: true, ..blaming(&[1]) });
@@ -298,7 +298,6 @@ mod tests {
         let pinned = r"\x94\x81\x92\x01@\x93\x04\x91\x92\x05\x06\x02\x81\x02\t\x81\x02\t\x82\x03\x07\x04\xc0";
         assert_eq!(crate::encode(&[], &metadata.map.trust).escape_ascii().to_string(), pinned);
         assert_eq!(Cluster::decode(&metadata.encode()).unwrap().metadata, metadata);
-        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::V5), plain.encode());
-        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::V6), metadata.encode());
+        assert_eq!(metadata.encode_for_backups(protocol::ClusterVersion::FLOOR), metadata.encode());
     }
 }

@@ -121,15 +121,4 @@ impl Schema {
         };
         Ok(Change::of(ChangeKind::Updated, keyspace, table.unwrap_or_default()))
     }
-
-    /// Removes all comments but those on tables, for a cluster below version 4.
-    pub fn remove_comments(&mut self) {
-        for name in Vec::from_iter(self.keyspaces.keys().cloned()) {
-            let keyspace = &mut self.keyspaces[&name];
-            keyspace.comments.clear();
-            for table in Vec::from_iter(keyspace.tables.keys().cloned()) {
-                keyspace.tables[&table].options.retain(|name, _| !name.starts_with(COLUMN_PREFIX));
-            }
-        }
-    }
 }

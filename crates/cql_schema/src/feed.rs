@@ -93,13 +93,4 @@ impl Schema {
             self.feed.changed_at = at.hlc();
         }
     }
-
-    /// Makes `cdc` lose its effect, for a cluster below version 3.
-    pub fn remove_feeds(&mut self) {
-        self.feed = FeedState::default();
-        let marked = self.tables().filter(|(_, table)| table.options.contains_key(CAPTURE));
-        for (keyspace, table) in Vec::from_iter(marked.map(|(of, table)| (of.name.clone(), table.name.clone()))) {
-            self.keyspaces[&keyspace].tables[&table].options.remove(CAPTURE);
-        }
-    }
 }

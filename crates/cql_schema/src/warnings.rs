@@ -7,7 +7,6 @@ use crate::{ColumnKind, Schema, Setting, Storage, Table, TransactionalMode, opti
 use cql_syntax::ast::{Relation, RelationTest};
 use cql_syntax::print::Where;
 use cql_value::quote_name;
-use protocol::ClusterVersion;
 use std::collections::BTreeMap;
 
 /// The table options on which applications rely, each with what accordd does instead. Others only tune Cassandra.
@@ -81,8 +80,8 @@ impl Ddl {
         }
     }
 
-    /// The warning for an option of the feed that has no effect yet, or for `local_reads` on a table that cannot have them.
-    pub fn feed_warning(&self, schema: &Schema, cluster: ClusterVersion) -> Option<String> {
+    /// The warning for an option of the feed that has no effect, or for `local_reads` on a table that cannot have them.
+    pub fn feed_warning(&self, schema: &Schema) -> Option<String> {
         let (options, is_transactional, keeps_feed) = self.feed_options(schema)?;
         if asks_for_images(options) && !asks_for_feed(options) && !keeps_feed {
             return Some("cdc_row_images = true is stored but has no effect without cdc = true".to_owned());
@@ -90,9 +89,7 @@ impl Ddl {
         if !is_transactional && options.get(options::LOCAL_READS).is_some_and(|bound| bound != "off") {
             return Some("local_reads is stored but has no effect: only transactional tables have them".to_owned());
         }
-        let why = "the feed needs cluster version 3; set the option again after the upgrade";
-        (asks_for_feed(options) && cluster < ClusterVersion::V3)
-            .then(|| format!("cdc = true is stored but has no effect: {why}"))
+        None
     }
 
     /// The options that the statement gives a table, whether that table is or becomes transactional, and whether it has a

@@ -333,6 +333,11 @@ pub trait Backend: 'static {
         Security::default()
     }
 
+    /// Whether this node is a founder that its peers have not admitted yet.
+    fn awaits_founding(&self) -> bool {
+        false
+    }
+
     /// Whether the cluster stores roles. If not, only `admin` can log in, with the password of the node's settings.
     fn stores_roles(&self) -> bool {
         true

@@ -33,8 +33,6 @@ pub struct PortConfig {
     pub txn_keys_max: usize,
     /// Maximum size of a transaction, including its values. A larger transaction gets Invalid.
     pub txn_max_bytes: usize,
-    /// Replaces `txn_max_bytes` until cluster version 3.
-    pub txn_max_bytes_before_v3: usize,
     /// Maximum size of the rows that a read returns. A larger read gets Invalid.
     pub result_max_bytes: usize,
     /// Maximum memory of the rows of a scan that runs alone. A scan that needs more gets Invalid.
@@ -94,7 +92,6 @@ impl Default for PortConfig {
             connections_per_address_max: 2_048,
             txn_keys_max: 16_384,
             txn_max_bytes: 16 << 20,
-            txn_max_bytes_before_v3: 2 << 20,
             result_max_bytes: 16 << 20,
             scan_max_bytes: 2 << 30,
             envelope_max_bytes: 16 << 20,

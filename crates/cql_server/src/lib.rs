@@ -48,7 +48,6 @@ mod statistics;
 mod system;
 mod timeout;
 mod traces;
-mod version1;
 mod wire;
 mod wire_type;
 
@@ -69,9 +68,9 @@ pub use error::{Error, Shortfall, WriteType};
 pub use group::{PortGroup, PortMemory, RequestCounts};
 pub use port::{ClientPort, PortHandle};
 pub use requests::order::{PORT_PREFIX, RequestInfo, RequestReport};
+pub use security::lease::WAITS_FOR_NODES;
 pub use security::login::CANNOT_CHECK_LOGINS;
 pub use security::{Caller, Security};
 pub use snapshots::SnapshotLimits;
 pub use statistics::{Call, Label, SlowStatement, StatementTotals, Statistics, StatisticsConfig, Totals};
 pub use system::feed::FeedQuery;
-pub use version1::WAITS_FOR_NODES;

@@ -3,7 +3,7 @@
 use crate::statement::Target;
 use cql_txn::Prepared;
 use cql_txn::ast::Clauses;
-use protocol::{ClusterVersion, Micros};
+use protocol::Micros;
 use snapshot::Wanted;
 
 const LOCAL_QUORUM: u16 = 6;
@@ -21,7 +21,7 @@ pub(crate) struct LocalRead {
 impl LocalRead {
     /// `None` if the SELECT always goes the ordinary way.
     pub(crate) fn of(clauses: &Clauses, prepared: &Prepared, target: Target<'_>) -> Option<Box<Self>> {
-        if target.version < ClusterVersion::V6 || (clauses.snapshot && clauses.within.is_none()) {
+        if clauses.snapshot && clauses.within.is_none() {
             return None;
         }
         let access = prepared.accesses().first()?;

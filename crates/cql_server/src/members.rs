@@ -2,8 +2,8 @@
 
 use crate::backend::NodeInfo;
 use crate::error::Error;
-use cql_txn::{Action, Ddl, Prepared, Replication, Schema, Storage};
-use protocol::{ClusterVersion, GROUP_MAX, TxnId};
+use cql_txn::{Action, Ddl, Prepared, Replication, Schema};
+use protocol::{GROUP_MAX, TxnId};
 use std::collections::BTreeMap;
 
 /// Names of data centres are cut to this many characters in a message.
@@ -97,7 +97,6 @@ pub(crate) fn fit_replication(
     prepared: &Prepared,
     schema: &Schema,
     allows_missing: bool,
-    version: impl FnOnce() -> ClusterVersion,
     nodes: impl FnOnce() -> Vec<NodeInfo>,
 ) -> Result<Option<Fitted>, Error> {
     let (name, electorate, mut ddl) = match prepared.action() {
@@ -127,26 +126,7 @@ pub(crate) fn fit_replication(
             )));
         }
     };
-    if let Some(table) = replication.and_then(|replication| thinned_table(schema, name, replication.factor))
-        && version() < ClusterVersion::V3
-    {
-        return Err(Error::Config(format!(
-            "keyspace {name}: a lower replication factor needs cluster version 3, because nodes of earlier releases could \
-             lose acknowledged writes to {table}; upgrade and start every node first"
-        )));
-    }
     Ok(Some(Fitted { prepared: prepared.with_ddl(ddl), warning }))
-}
-
-/// A quorum table that may lose replicas if the keyspace `name` gets this `factor`. Keyspaces of a group share their shards.
-fn thinned_table(schema: &Schema, name: &str, factor: u8) -> Option<String> {
-    let old = &schema.keyspaces.get(name)?.replication;
-    if factor >= old.factor {
-        return None;
-    }
-    let mut tables = schema.tables().filter(|(_, table)| table.storage() == Storage::Quorum);
-    let (keyspace, table) = tables.find(|(keyspace, _)| keyspace.replication.group() == old.group())?;
-    Some(format!("{}.{}", keyspace.name, table.name))
 }
 
 /// Checks that the coordinator named in a transaction id is a member of this cluster.

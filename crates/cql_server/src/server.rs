@@ -18,7 +18,6 @@ use crate::snapshots::StatementSnapshots;
 use crate::statements::Statements;
 use crate::traces::{Traced, Traces};
 use cql_txn::{Bound, Schema, Value};
-use protocol::ClusterVersion;
 use protocol::message::TraceSession;
 use std::cell::{Cell, RefCell, RefMut};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -219,13 +218,9 @@ impl Server {
         self.admission.in_flight()
     }
 
-    /// The most bytes of a transaction at the current cluster version.
+    /// The most bytes of a transaction.
     pub(crate) fn txn_max(&self) -> usize {
-        let config = self.config();
-        match self.backend().cluster_version() {
-            ClusterVersion::V1 | ClusterVersion::V2 => config.txn_max_bytes.min(config.txn_max_bytes_before_v3),
-            _ => config.txn_max_bytes,
-        }
+        self.config().txn_max_bytes
     }
 
     /// Checks a transaction against the limits on keys and bytes.

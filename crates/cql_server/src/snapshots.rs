@@ -9,7 +9,7 @@ use crate::reply::dropped;
 use crate::server::Server;
 use cql_txn::{Page, Rejection};
 use protocol::message::{SnapshotId, SnapshotOrigin, SnapshotTerms};
-use protocol::{ClusterVersion, Micros, TxnKind};
+use protocol::{Micros, TxnKind};
 use snapshot::{Draft, Point, Recent, Request, Response, Token};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -61,8 +61,7 @@ fn tell(server: &Server, request: Request) {
 
 /// Tells the replicas that the client has come back with `token`, in a request with the timestamp `sent`.
 pub(crate) fn resume(server: &Server, token: &Token, sent: Option<i64>) {
-    // The token comes from the client, so it does not show that the replicas know this request.
-    if token.is_of_version_6() && server.backend().cluster_version() >= ClusterVersion::V6 {
+    if token.is_of_version_6() {
         tell(server, Request::Resume(token.point.id, sent));
     }
 }
@@ -269,9 +268,7 @@ impl SnapshotUse {
     /// Ends the snapshot of a statement that has no further page.
     fn finish(&self) {
         // A client that holds the token sends it again if this reply is lost, so the replicas retain the snapshot.
-        let is_retained = self.opening.is_none()
-            && self.token.get().is_some_and(Token::is_of_version_6)
-            && self.server.backend().cluster_version() >= ClusterVersion::V6;
+        let is_retained = self.opening.is_none() && self.token.get().is_some_and(Token::is_of_version_6);
         if is_retained {
             tell(&self.server, Request::Finish(self.id));
         } else {

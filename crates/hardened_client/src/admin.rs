@@ -5,7 +5,7 @@ mod placing;
 use auth::{AdminSecret, ClusterId, PublicKeys};
 use cql_txn::ast::{AlterTable, Alteration, CreateTable, OptionValue, StatementKind};
 use cql_txn::{Action, Ddl, Schema, TableChange, Type};
-use protocol::{Bytes, ClusterVersion, GROUP_MAX, Micros, NodeId, TableId, paranoid};
+use protocol::{Bytes, GROUP_MAX, Micros, NodeId, TableId, paranoid};
 use quorum_protocol::hardened::placement::{Placement, Sites};
 use quorum_protocol::hardened::policy::{Body, POLICY_MAX};
 use quorum_protocol::hardened::{CUSTODIAN, Client, Grant, Member, Moving, Options, Policy, Rules};
@@ -178,7 +178,7 @@ impl Draft {
             tables.insert(table.id, rules);
         }
         self.list_groups_of(&next)?;
-        warnings.extend(ddl.feed_warning(&self.schema, ClusterVersion::LATEST));
+        warnings.extend(ddl.feed_warning(&self.schema));
         self.schema = next;
         self.body.tables = tables;
         Ok(warnings)

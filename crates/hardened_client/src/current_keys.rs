@@ -7,7 +7,7 @@
 use super::{Draft, IdentityReports, Survey};
 use auth::identity::Claims;
 use auth::{Identity, PublicKeys, Successors};
-use protocol::{ClusterVersion, NodeId};
+use protocol::NodeId;
 use quorum_protocol::hardened::identity_report::Report;
 use quorum_protocol::hardened::{Member, Mutant, faults_tolerated};
 
@@ -105,9 +105,9 @@ impl CurrentKeys {
 
     /// Fails if the members that have not reported could hide the replacement of a key.
     pub fn check_reports(&self) -> Result<(), String> {
-        if self.reports.is_empty() && !self.survey.has_version(ClusterVersion::V5) {
-            // No key can have been replaced.
-            return Ok(());
+        if self.reports.is_empty() {
+            // If the nodes are down, the survey says that more clearly.
+            self.survey.check_current()?;
         }
         self.all_but_f(|_| true).map_err(|nodes| {
             format!(

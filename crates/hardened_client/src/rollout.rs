@@ -49,8 +49,6 @@ pub enum Command {
         lacking: BTreeMap<NodeId, String>,
         /// How many nodes have it.
         holders: usize,
-        /// The members that were believed without a signature.
-        unsigned: NodeSet,
     },
     /// Tell the user what the rollout waits for.
     Report(String),
@@ -138,10 +136,8 @@ impl<'a> Rollout<'a> {
     pub fn on_reply(&mut self, local: Now, id: u64, reply: Result<&[u8], String>) {
         match &mut self.stage {
             Stage::Publishing(round) | Stage::SurveyingMove(round) => {
-                if let Some(node) = round.asked.remove(&id)
-                    && let Some(further) = round.survey.on_reply(node, reply)
-                {
-                    round.asked.insert(self.requests.ask(node, further), node);
+                if let Some(node) = round.asked.remove(&id) {
+                    round.survey.on_reply(node, reply);
                 }
             }
             Stage::Countersigning(pass) => {
@@ -180,7 +176,7 @@ impl<'a> Rollout<'a> {
             Stage::Publishing(round) if round.asked.is_empty() => self.on_published(local, &round)?,
             Stage::Countersigning(pass) => self.countersign(local, pass)?,
             Stage::Moving(at) if at <= local.mono => {
-                let survey = Survey::of_move(self.plan.trust, self.requests.nonce(), &self.policy);
+                let survey = Survey::after(self.plan.trust, self.requests.nonce(), Arc::clone(&self.policy));
                 self.stage = Stage::SurveyingMove(self.round(local, survey, &self.unfilled()));
             }
             Stage::SurveyingMove(round) if round.asked.is_empty() => self.on_move_surveyed(local, &round.survey)?,
@@ -216,7 +212,6 @@ impl<'a> Rollout<'a> {
             policy: Arc::clone(&self.policy),
             holders: nodes.len() - lacking.len(),
             lacking,
-            unsigned: survey.unsigned(),
         });
         self.clock.check((*began, local), survey.time());
         if self.plan.ends_revocations && self.policy.has_frozen() {

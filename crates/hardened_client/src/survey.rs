@@ -3,10 +3,10 @@
 //! A published policy is on all but f members. So if all but f attest to none above the newest one seen, that is current.
 
 use auth::{AdminPublic, ClusterId, PublicKeys};
-use protocol::{Bytes, ClusterVersion, Micros, NodeId, NodeSet};
+use protocol::{Bytes, Micros, NodeId, NodeSet};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::hardened::{Attestation, Member, Mutant, Policy, faults_tolerated, quorum_size};
-use quorum_protocol::message::{RefusedFor, Reply, Request};
+use quorum_protocol::message::{Reply, Request};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -20,9 +20,6 @@ pub struct Trust {
     pub cluster: ClusterId,
     /// The key that signs its policy.
     pub admin: AdminPublic,
-    /// Whether a node counts that claims to be of release 0.2.0, which signs nothing. A relay can forge that claim, so it
-    /// is ignored once the cluster is known to be past that release.
-    pub accepts_unsigned: bool,
     /// A deliberate bug.
     pub mutant: Option<Mutant>,
 }
@@ -35,9 +32,6 @@ impl Trust {
 
 #[derive(Clone, Debug)]
 enum Claim {
-    /// The node has refused to attest, and is asked in the old way.
-    Older,
-    Unsigned(Attestation),
     Signed(Attestation, Bytes),
     Failed(String),
 }
@@ -48,8 +42,6 @@ pub struct Survey {
     trust: Trust,
     nonce: [u8; 16],
     request: Vec<u8>,
-    /// The request for a node of release 0.2.0.
-    older_request: Request,
     newest: Option<Arc<Policy>>,
     /// The members of `newest`, or those that the first policy will have.
     members: BTreeMap<NodeId, Member>,
@@ -78,7 +70,6 @@ impl Survey {
             trust,
             nonce,
             request: encoded(&Request::Attest { nonce: Bytes::copy_of(&nonce), above: 0, offered: None }),
-            older_request: Request::GetPolicy(0),
             newest: None,
             members,
             claims: BTreeMap::new(),
@@ -91,13 +82,7 @@ impl Survey {
     pub(super) fn offering(trust: Trust, nonce: [u8; 16], policy: &Arc<Policy>) -> Self {
         let offered = Some(policy.signed().clone());
         let request = encoded(&Request::Attest { nonce: Bytes::copy_of(&nonce), above: policy.epoch(), offered });
-        let older_request = Request::PutPolicy(policy.signed().clone());
-        Self { request, older_request, ..Self::after(trust, nonce, Arc::clone(policy)) }
-    }
-
-    /// Asks for the progress of a move.
-    pub(super) fn of_move(trust: Trust, nonce: [u8; 16], policy: &Arc<Policy>) -> Self {
-        Self { older_request: Request::Received, ..Self::after(trust, nonce, Arc::clone(policy)) }
+        Self { request, ..Self::after(trust, nonce, Arc::clone(policy)) }
     }
 
     /// The encoded request for every node.
@@ -105,39 +90,27 @@ impl Survey {
         &self.request
     }
 
-    /// Takes the reply from the address of `node`, or the reason why there is none. May return a further request for it.
-    pub fn on_reply(&mut self, node: NodeId, reply: Result<&[u8], String>) -> Option<Vec<u8>> {
-        let is_older = matches!(self.claims.get(&node), Some(Claim::Older));
+    /// Takes the reply from the address of `node`, or the reason why there is none.
+    pub fn on_reply(&mut self, node: NodeId, reply: Result<&[u8], String>) {
         let claim = match reply.map(quorum_protocol::decode) {
-            Ok(Some(Reply::Refused(why))) if RefusedFor::of(&why) == Some(RefusedFor::Malformed) && !is_older => {
-                Ok(Claim::Older)
-            }
             Ok(Some(Reply::Attested { attestation, signature, policy })) => {
-                self.take_policy(policy).map(|_| Claim::Signed(attestation, signature))
-            }
-            Ok(Some(Reply::Policy(policy))) if is_older => self.take_policy(policy).map(Claim::Unsigned),
-            Ok(Some(Reply::Received(received))) if is_older => {
-                Ok(Claim::Unsigned(Attestation { received, ..Attestation::default() }))
+                self.take_policy(policy).map(|()| Claim::Signed(attestation, signature))
             }
             Ok(Some(Reply::Refused(why))) | Err(why) => Err(why),
             Ok(_) => Err("the reply is malformed".to_owned()),
         };
         let printable = |why: String| why.replace(char::is_control, " ").chars().take(REASON_MAX).collect();
         let claim = claim.unwrap_or_else(|why| Claim::Failed(printable(why)));
-        let further = matches!(claim, Claim::Older).then(|| encoded(&self.older_request));
         self.claims.insert(node, claim);
         self.check_signature(node);
-        further
     }
 
-    /// Returns what a node that has this policy would attest.
-    fn take_policy(&mut self, signed: Option<Bytes>) -> Result<Attestation, String> {
-        let Some(signed) = signed else { return Ok(Attestation::default()) };
+    fn take_policy(&mut self, signed: Option<Bytes>) -> Result<(), String> {
+        let Some(signed) = signed else { return Ok(()) };
         let policy = match self.newest.clone().filter(|newest| *newest.signed() == signed) {
             Some(known) => known,
             None => Arc::new(Policy::open(&signed, &self.trust.admin, Some(self.trust.cluster))?),
         };
-        let held = Attestation { epoch: policy.epoch(), digest: Attestation::digest_of(&policy), ..Default::default() };
         if policy.epoch() > self.epoch() {
             self.members = policy.members().clone();
             self.newest = Some(policy);
@@ -145,7 +118,7 @@ impl Survey {
                 self.check_signature(node);
             }
         }
-        Ok(held)
+        Ok(())
     }
 
     fn check_signature(&mut self, node: NodeId) {
@@ -173,11 +146,6 @@ impl Survey {
     /// The members of [`Self::newest`], or those that the first policy will have.
     pub fn members(&self) -> &BTreeMap<NodeId, Member> {
         &self.members
-    }
-
-    /// Whether a correct member attests to this cluster version or a later one.
-    pub fn has_version(&self, version: ClusterVersion) -> bool {
-        self.signed().filter(|of| of.version >= version as u8).count() > self.faults()
     }
 
     /// The newest policy that the administrator has signed, among the known one and those in the replies.
@@ -209,57 +177,14 @@ impl Survey {
         lacking.len() <= spare || lacking.iter().all(|node| self.members.get(&node).is_some_and(|of| of.until == 0))
     }
 
-    fn has_policy_of_version_3(&self) -> bool {
-        self.newest.as_ref().is_some_and(|policy| policy.needs_version_3())
-    }
-
-    /// Whether no member can be of release 0.2.0 any more.
-    pub fn has_version_3(&self) -> bool {
-        self.has_policy_of_version_3() || self.has_version(ClusterVersion::V3)
-    }
-
-    /// Whether a revocation may freeze its client.
-    pub fn allows_freezing(&self) -> bool {
-        self.allows_version_3()
-    }
-
-    /// Whether the formats of cluster version 3 may be written. It takes more than f members to deny that, so that liars
-    /// cannot.
-    pub fn allows_version_3(&self) -> bool {
-        let earlier = self.signed().filter(|of| (1..ClusterVersion::V3 as u8).contains(&of.version)).count();
-        let silent: NodeSet = self.members.keys().copied().filter(|node| !self.signers.contains(*node)).collect();
-        self.has_policy_of_version_3() || (self.can_spare(&silent, self.faults()) && earlier <= self.faults())
-    }
-
-    /// Whether all but f members attest to cluster version 6, so that keyspaces may follow data centres.
-    pub fn allows_placement(&self) -> bool {
-        let has_version_6 = |node: &NodeId| {
-            self.signers.contains(*node)
-                && self.attestation(*node).is_ok_and(|of| of.version >= ClusterVersion::V6 as u8)
-        };
-        let lacking: NodeSet = self.members.keys().copied().filter(|node| !has_version_6(node)).collect();
-        lacking.len() < self.members.len() && self.can_spare(&lacking, self.faults())
-    }
-
-    /// The members that count without a signature.
-    pub fn unsigned(&self) -> NodeSet {
-        let is_unsigned = |node: &NodeId| matches!(self.claims.get(node), Some(Claim::Unsigned(_)));
-        self.members.keys().copied().filter(is_unsigned).filter(|node| self.attestation(*node).is_ok()).collect()
-    }
-
     /// What `node` says, if that can be relied on. A node that is no member has no keys, and decides nothing.
     pub(super) fn attestation(&self, node: NodeId) -> Result<&Attestation, String> {
         let is_member = self.members.contains_key(&node);
         match self.claims.get(&node) {
             Some(Claim::Signed(attestation, _)) if self.signers.contains(node) || !is_member => Ok(attestation),
             Some(Claim::Signed(..)) => Err("the reply lacks the signature of this node's key in the policy".to_owned()),
-            Some(Claim::Unsigned(_)) if self.has_version_3() => Err("the reply is not signed".to_owned()),
-            Some(Claim::Unsigned(attestation)) if self.trust.accepts_unsigned || !is_member => Ok(attestation),
-            Some(Claim::Unsigned(_)) => {
-                Err("the reply is not signed; if the node runs 0.2.0, upgrade it or pass --allow-unsigned".to_owned())
-            }
             Some(Claim::Failed(why)) => Err(why.clone()),
-            Some(Claim::Older) | None => Err("no reply".to_owned()),
+            None => Err("no reply".to_owned()),
         }
     }
 

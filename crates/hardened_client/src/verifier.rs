@@ -11,7 +11,7 @@ pub use listing::{Listing, ProvenListing};
 pub use sharing::{Grouped, Sharing};
 pub use signing::Unsigned;
 
-use super::{ProvenRead, Survey};
+use super::ProvenRead;
 use auth::ClientKey;
 use cql_txn::by_timestamp::PartitionChange;
 use protocol::{Bytes, Entry, Key, Micros, NodeId, NodeSet, Now, invariant};
@@ -139,8 +139,6 @@ pub struct Verifier {
     liars: NodeSet,
     suspected_at: Micros,
     last_timestamp: u64,
-    /// Whether the members have attested that they can store the writes of cluster version 3.
-    has_version_3: bool,
     /// The shortest round trip to any member of each data centre.
     round_trips: BTreeMap<String, Micros>,
 }
@@ -160,7 +158,6 @@ impl Verifier {
             liars: NodeSet::new(),
             suspected_at: Micros(0),
             last_timestamp: 0,
-            has_version_3: false,
             round_trips: BTreeMap::new(),
         })
     }
@@ -176,18 +173,6 @@ impl Verifier {
             self.policy = policy;
             self.crypto.clear_keys();
         }
-    }
-
-    /// Whether [`Self::prepare`] refuses `change` until a survey has been passed to [`Self::on_survey`].
-    pub fn lacks_version_for(&self, change: &PartitionChange) -> bool {
-        // Elements need no check: only a policy of that version has their columns.
-        let deletes_range = change.ranges.iter().any(|range| !range.start.is_empty());
-        deletes_range && !self.has_version_3 && !self.policy.needs_version_3()
-    }
-
-    /// Learns the cluster version from the members' attestations.
-    pub fn on_survey(&mut self, survey: &Survey) {
-        self.has_version_3 |= survey.allows_version_3();
     }
 
     /// A timestamp above all that this client has used, unless its clock was far ahead then.

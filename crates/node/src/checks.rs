@@ -13,7 +13,7 @@ use check::{Check, Limits, Record, Report, Task};
 use cluster::Change;
 use cql_server::{Answer, Caller, NewTxn};
 use protocol::message::Verb;
-use protocol::{ClusterVersion, Hlc, Micros};
+use protocol::{Hlc, Micros};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -92,9 +92,6 @@ fn poll(checks: &Checks, caller: &Caller) -> Reply {
 
 /// Why the node cannot run a check now.
 fn objection(checks: &Checks) -> Option<String> {
-    if *checks.view.cluster_version.borrow() < ClusterVersion::V5 {
-        return Some(format!("a check needs cluster version 5; {}", ClusterVersion::HOW_TO_RAISE));
-    }
     // With an old schema or time, the check would leave tables or values out.
     (checks.not_ready)()
 }
@@ -168,13 +165,9 @@ async fn run(checks: &Checks, mut check: Check, is_wanted: impl Fn(&Check) -> bo
     None
 }
 
-fn records_blames(checks: &Checks) -> bool {
-    *checks.view.cluster_version.borrow() >= ClusterVersion::V6
-}
-
 async fn store_judgement(checks: &Checks, check: &Check) -> Result<(), String> {
     let judgement = check.judgement(&checks.view.cluster.load().topology);
-    match judgement.filter(|_| records_blames(checks)) {
+    match judgement {
         Some(judgement) => checks.topology.change(Change::Judge(Box::new(judgement))).await,
         None => Ok(()),
     }
@@ -186,10 +179,6 @@ async fn finish(checks: &Checks, check: Check) -> Report {
     let mut report = check.finish(clock(checks), &mut checks.record.borrow_mut());
     if let Err(why) = stored {
         report.gaps.insert(format!("the cluster's metadata has not stored which replicas are right: {why}"));
-    }
-    if !records_blames(checks) && report.node_to_rebuild().is_some() {
-        let why = "only cluster version 6 records which replicas are copies of others";
-        report.forbid_rebuild(&format!("{why}; {}", ClusterVersion::HOW_TO_RAISE));
     }
     report
 }

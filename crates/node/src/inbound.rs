@@ -114,7 +114,7 @@ impl Inbound for InboundHandler {
         let peer = candidate.node;
         let incarnation = candidate.incarnation;
         let admission = &self.worker.admission;
-        let versions = candidate.profile.as_ref().map(|profile| profile.versions).unwrap_or_default();
+        let versions = candidate.profile.versions;
         if !versions.is_hardened_only {
             admission.admit(candidate).await?;
         }

@@ -26,8 +26,6 @@ pub struct Administrator<'c> {
     pub secret: AdminSecret,
     /// The TLS options for each node that needs some.
     pub tls: BTreeMap<NodeId, TlsOptions>,
-    /// See [`Trust::accepts_unsigned`].
-    pub accepts_unsigned: bool,
 }
 
 impl Administrator<'_> {
@@ -63,12 +61,7 @@ impl Administrator<'_> {
     }
 
     pub(crate) fn trust(&self) -> Trust {
-        Trust {
-            cluster: self.cluster(),
-            admin: self.secret.public(),
-            accepts_unsigned: self.accepts_unsigned,
-            mutant: None,
-        }
+        Trust { cluster: self.cluster(), admin: self.secret.public(), mutant: None }
     }
 
     /// The nodes of the configuration.

@@ -3,16 +3,10 @@
 use crate::Administrator;
 use crate::links::Answered;
 use node::Error;
-use protocol::{ClusterVersion, NodeId};
+use protocol::NodeId;
 use quorum::hardened::{CurrentKeys, Draft, IdentityReports, Member, Policy, Survey};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
-
-/// How long the first policy waits for cluster version 6. New nodes attest to it only once they have reached each other.
-const VERSION_WAIT: Duration = Duration::from_secs(10);
-const VERSION_POLL_PERIOD: Duration = Duration::from_millis(200);
 
 /// What the members have said about their policy and identities.
 pub struct Current<'a> {
@@ -28,28 +22,6 @@ fn unchanged(why: String) -> Error {
 impl Administrator<'_> {
     /// Finds the last published policy, or `saved` if that is newer, and the newest identities.
     pub async fn fetch(&self, saved: Option<Arc<Policy>>) -> Result<Current<'_>, Error> {
-        let mut current = self.fetch_once(saved).await?;
-        if self.awaits_version(&current.keys.survey) {
-            eprintln!("waiting up to {} s for the nodes to reach cluster version 6", VERSION_WAIT.as_secs());
-        }
-        let deadline = Instant::now() + VERSION_WAIT;
-        let mut is_late = false;
-        while !is_late && self.awaits_version(&current.keys.survey) {
-            sleep(VERSION_POLL_PERIOD).await;
-            is_late = Instant::now() >= deadline;
-            current = self.fetch_once(None).await?;
-        }
-        Ok(current)
-    }
-
-    /// Whether a first policy could not yet follow the sites of the configuration.
-    fn awaits_version(&self, survey: &Survey) -> bool {
-        let has_sites = BTreeSet::from_iter(node::configured_sites(self.config).into_values()).len() > 1;
-        let is_held = self.config.held_version().is_some_and(|held| held < ClusterVersion::V6);
-        has_sites && !is_held && survey.newest().is_none() && !survey.allows_placement()
-    }
-
-    async fn fetch_once(&self, saved: Option<Arc<Policy>>) -> Result<Current<'_>, Error> {
         let mut known = saved;
         loop {
             let (reports, survey) =
@@ -80,10 +52,8 @@ impl Administrator<'_> {
         for node in nodes.iter() {
             links.ask(node.0.into(), node, survey.request().to_vec());
         }
-        while let Some(Answered { id, node, reply }) = links.next().await {
-            if let Some(further) = survey.on_reply(node, reply.as_deref().map_err(String::clone)) {
-                links.ask(id, node, further);
-            }
+        while let Some(Answered { node, reply, .. }) = links.next().await {
+            survey.on_reply(node, reply.as_deref().map_err(String::clone));
         }
         Ok(survey)
     }
@@ -111,7 +81,7 @@ impl Current<'_> {
 
     /// The sites come from the administrator's configuration, because a lying node can forge the cluster's metadata.
     fn with_sites(&self, draft: Draft) -> Draft {
-        draft.with_sites(node::configured_sites(self.admin.config), self.keys.survey.allows_placement())
+        draft.with_sites(node::configured_sites(self.admin.config), true)
     }
 
     /// The policy's entry for the newest identity of a node of the configuration.

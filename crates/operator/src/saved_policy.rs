@@ -43,7 +43,7 @@ pub fn administrator_of<'c>(
     }
     let tls = |node: NodeId| Some((node, with_tls_defaults(security.clone(), config, node).tls_options()?));
     let tls = config.cluster.nodes.iter().filter_map(|entry| tls(NodeId(entry.id))).collect();
-    Ok((Administrator { config, secret, tls, accepts_unsigned: true }, secret_file))
+    Ok((Administrator { config, secret, tls }, secret_file))
 }
 
 /// The saved policy, if there is one.

@@ -1,4 +1,4 @@
-//! Bundles: several client transactions that run in order as one Accord transaction. They need cluster version 3.
+//! Bundles: several client transactions that run in order as one Accord transaction.
 //!
 //! Each member reads as if it were alone, and its data is then brought up to date with the writes of the earlier members.
 //! If that is not possible, or the member is large, it is *deferred*: it has no effect, and its coordinator runs it again
@@ -28,7 +28,6 @@ use crate::key::{Key, TableId};
 use crate::reader::Reader;
 use crate::semantics::{Execution, KeyReader, Semantics, SizeLimits, UnknownFormat};
 use crate::timestamp::{Epoch, Timestamp, TxnId};
-use crate::version::ClusterVersion;
 use smallvec::SmallVec;
 use std::cell::OnceCell;
 use window::Window;
@@ -89,12 +88,7 @@ pub fn split_id(id: TxnId) -> (TxnId, Option<usize>) {
     (id.in_epoch(Epoch(id.epoch().0 % MEMBER_EPOCHS)), position.checked_sub(1))
 }
 
-/// The version of the bodies that all nodes of a cluster at `cluster` can run.
-fn body_version(cluster: ClusterVersion) -> u8 {
-    if cluster >= ClusterVersion::V4 { SPLITTABLE } else { VERSION }
-}
-
-/// Whether `body` is that of a bundle of cluster version 4 or later.
+/// Whether `body` is that of a bundle that may be split.
 #[inline]
 pub fn can_split(body: &Blob) -> bool {
     body.kind == KIND && matches!(body.version, SPLITTABLE | DELEGATED)
@@ -126,9 +120,11 @@ fn take_blob(from: &mut Reader<'_>) -> Option<Blob> {
     Some(Blob { kind: from.u8()?, version: from.u8()?, bytes: Bytes::copy_of(from.u32_prefixed()?) })
 }
 
-/// Makes a bundle of members, each with its sorted keys. Returns its sorted keys and its body, in the form of `cluster`.
+/// Makes a bundle of members, each with its sorted keys. Returns its sorted keys and its body.
+///
+/// Only tests turn `can_split` off, to make the first version, which a journal may still hold.
 pub fn join<'a>(
-    cluster: ClusterVersion,
+    can_split: bool,
     members: impl ExactSizeIterator<Item = (&'a [Key], &'a Blob)> + Clone,
 ) -> (Vec<Key>, Blob) {
     let mut keys: Vec<Key> = members.clone().flat_map(|(keys, _)| keys).cloned().collect();
@@ -140,7 +136,7 @@ pub fn join<'a>(
     out.push(keys.len() as u8);
     out.extend(keys.iter().flat_map(name_of));
     out.push(members.len() as u8);
-    let version = body_version(cluster);
+    let version = if can_split { SPLITTABLE } else { VERSION };
     let mut bodies = Vec::with_capacity(if version == VERSION { 0 } else { size });
     for (own, body) in members {
         out.push(own.len() as u8);
@@ -381,7 +377,7 @@ mod tests {
         let keys = [5, 6].map(|token| Key::with_token(3, Token(token), TableId(9), b"k"));
         let member = Blob { kind: 1, version: 2, bytes: Bytes::copy_of(b"ab") };
         let members = [(&keys[1..], &member), (&keys[..], &member)];
-        let (joined, body) = join(ClusterVersion::V3, members.into_iter());
+        let (joined, body) = join(false, members.into_iter());
         let name = |token| [0, 0, 0, 0, 0, 0, 0, token, 0, 0, 0, 9];
         let blob = b"\x01\x02\0\0\0\x02ab";
         assert_eq!(*body.bytes, [&[2][..], &name(5), &name(6), &[2, 1, 1], blob, &[2, 0, 1], blob].concat());
@@ -390,7 +386,7 @@ mod tests {
         let cut = |body: &Blob, length| Blob { bytes: Bytes::copy_of(&body.bytes[..length]), ..body.clone() };
         assert!((0..body.bytes.len()).all(|length| Bundle::open(&cut(&body, length)).is_none()));
 
-        let (_, body) = join(ClusterVersion::V4, members.into_iter());
+        let (_, body) = join(true, members.into_iter());
         let bodies = b"\0\0\0\x0c\xc0\0\0\0\x02ab\0\0\0\x02ab";
         assert_eq!(*body.bytes, [&[2][..], &name(5), &name(6), &[2, 1, 1, 1, 2, 2, 0, 1, 1, 2], bodies].concat());
         assert!(body.version == 2 && can_split(&body) && Bundle::open(&body).unwrap().bodies().eq([&member, &member]));
@@ -406,7 +402,7 @@ mod tests {
         let shape = Vec::from_iter(0..=255);
         let member = |nth: u8| [&shape[..100], &vec![nth; usize::from(nth % 5)], &shape[100..]].concat();
         let members = Vec::from_iter((0..32).map(|nth| Blob { kind: 1, version: 2, bytes: member(nth).into() }));
-        let (_, body) = join(ClusterVersion::V4, members.iter().map(|member| (&keys[..], member)));
+        let (_, body) = join(true, members.iter().map(|member| (&keys[..], member)));
         assert!(body.bytes.len() < shape.len() + 32 * 24, "{}", body.bytes.len());
         assert!(Bundle::open(&body).unwrap().bodies().eq(&members));
     }

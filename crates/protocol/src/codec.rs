@@ -7,13 +7,13 @@ mod compact;
 
 use crate::command::CommandDiff;
 use crate::message::{
-    DELEGATE, Delegate, EphemeralReadDeps, INFORM_DELEGATED, INFORM_DURABLE, INFORM_TRACED, InformDelegated,
-    InformDurable, Message, PreAccept, ReadOk, Reply, ReplyVerb, Request, TraceSession, Verb,
+    DELEGATE, Delegate, INFORM_DELEGATED, INFORM_DURABLE, INFORM_TRACED, InformDelegated, InformDurable, Message,
+    PreAccept, Reply, ReplyVerb, Request, TraceSession, Verb,
 };
 use crate::route::{Participants, Route, Scope};
 use crate::shared_record::Sharing;
 use crate::timestamp::{Ballot, Timestamp, TxnId};
-use crate::{ClusterVersion, excerpt, invariant, paranoid};
+use crate::{excerpt, invariant, paranoid};
 use rmp_serde::decode::ReadRefReader;
 use rmp_serde::{Deserializer, Serializer};
 use serde::de::IgnoredAny;
@@ -77,41 +77,17 @@ impl From<rmp_serde::decode::Error> for DecodeError {
     }
 }
 
-/// The version byte of the newest compact form that `version` allows.
-fn compact_form(version: ClusterVersion) -> u8 {
-    match version {
-        ClusterVersion::V1 | ClusterVersion::V2 | ClusterVersion::V3 => COMPACT,
-        ClusterVersion::V4 => PACKED,
-        ClusterVersion::V5 | ClusterVersion::V6 | ClusterVersion::V7 => TERSE,
-    }
-}
-
-/// Appends the bytes of `message` to `out`, in the newest form that all nodes of a cluster at `version` can read.
-pub fn encode_for(version: ClusterVersion, message: &Message, out: &mut Vec<u8>) {
-    if version < ClusterVersion::V3
-        && let Message::Reply(reply @ Reply { verb: ReplyVerb::EphemeralReadDeps(named), .. }) = message
-        && named.gc_before.is_some()
-    {
-        let verb = ReplyVerb::EphemeralReadDeps(EphemeralReadDeps { gc_before: None, ..named.clone() });
-        return encode_for(version, &Message::Reply(Reply { verb, ..*reply }), out);
-    }
-    if version < ClusterVersion::V4
-        && let Message::Reply(reply @ Reply { verb: ReplyVerb::ReadOk(read), .. }) = message
-        && read.moved_to.is_some()
-    {
-        let verb = ReplyVerb::ReadOk(ReadOk { moved_to: None, ..read.clone() });
-        return encode_for(version, &Message::Reply(Reply { verb, ..*reply }), out);
-    }
+/// Appends the bytes of `message` to `out`, in the compact form if its kind has one.
+pub fn encode_compact(message: &Message, out: &mut Vec<u8>) {
     let start = out.len();
-    let form = compact_form(version);
-    out.extend_from_slice(&[message.kind(), form]);
-    if version < ClusterVersion::V2 || compact::put_message(message, form, out).is_none() {
+    out.extend_from_slice(&[message.kind(), TERSE]);
+    if compact::put_message(message, TERSE, out).is_none() {
         out.truncate(start);
         encode(message, out);
     }
 }
 
-/// Appends the bytes of `message` to `out`, in the form that every release reads.
+/// Appends the bytes of `message` to `out`, in MessagePack.
 pub fn encode(message: &Message, out: &mut Vec<u8>) {
     paranoid!(
         matches!(message, Message::Reply(_)) == (message.kind() >= 64),
@@ -216,22 +192,19 @@ pub fn encode_diff(diff: &CommandDiff, out: &mut Vec<u8>) {
     }
 }
 
-/// Like [`encode_diff`], in the newest form of `version`. `body` is that of the transaction if this delta or an earlier
+/// Like [`encode_diff`], in the newest form. `body` is that of the transaction if this delta or an earlier
 /// one has it, and otherwise empty.
-pub fn encode_diff_for(version: ClusterVersion, id: TxnId, diff: &CommandDiff, body: &[u8], out: &mut Vec<u8>) {
+pub fn encode_diff_compact(id: TxnId, diff: &CommandDiff, body: &[u8], out: &mut Vec<u8>) {
     if let Some(sharing) = diff.sharing {
         out.push(SHARING + u8::from(sharing));
     }
     let start = out.len();
-    if version >= ClusterVersion::V4 {
-        let form = compact_form(version);
-        out.push(form);
-        let shortened = excerpt::shorten(diff, body, excerpt::LENGTH_MIN);
-        if compact::put_diff(id, shortened.as_ref().unwrap_or(diff), form, out).is_some() {
-            return;
-        }
-        out.truncate(start);
+    out.push(TERSE);
+    let shortened = excerpt::shorten(diff, body, excerpt::LENGTH_MIN);
+    if compact::put_diff(id, shortened.as_ref().unwrap_or(diff), TERSE, out).is_some() {
+        return;
     }
+    out.truncate(start);
     encode_diff(diff, out);
 }
 

@@ -55,7 +55,6 @@ mod txn_trace;
 mod unfinished;
 mod vector_query;
 mod version;
-mod version1;
 
 // `tests/clock_model.rs` compiles the clock with other atomics.
 use std::sync::atomic;

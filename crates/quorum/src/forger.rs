@@ -1,12 +1,12 @@
 //! A lying replica for the demo, the benchmark and the tests of whole nodes.
 
+use crate::hardened::envelope::{self, Envelope};
+use crate::message::{Digest, Message};
+use crate::{Answer, Done, Effect, Input, Interceptor, Query};
 use cql_txn::Storage;
 use cql_txn::by_timestamp::CellChange;
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Entry, Key, TableId, Token};
-use crate::hardened::envelope::{self, Envelope};
-use crate::message::{Digest, Message};
-use crate::{Answer, Done, Effect, Input, Interceptor, Query};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The writes to further partitions are all stored.

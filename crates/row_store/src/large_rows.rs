@@ -68,25 +68,18 @@ pub struct LargeRows {
     rows: Mutex<BTreeMap<RowId, Sizes>>,
     /// While it is false, no row is above the limit, and a small write takes no lock.
     may_have_full: AtomicBool,
-    may_split: AtomicBool,
     on_change: Box<dyn Fn() + Send + Sync>,
 }
 
 impl LargeRows {
     /// `on_change` is called on any thread when the result of [`Self::full`] may have changed.
     pub fn new(row_max: usize, on_change: Box<dyn Fn() + Send + Sync>) -> Arc<Self> {
-        let [may_have_full, may_split] = [false; 2].map(AtomicBool::new);
-        Arc::new(Self { row_max, rows: Mutex::default(), may_have_full, may_split, on_change })
+        Arc::new(Self { row_max, rows: Mutex::default(), may_have_full: AtomicBool::new(false), on_change })
     }
 
     /// The handle for the tree with this number, and for its write buffers.
     pub fn of_tree(self: &Arc<Self>, tree: u8) -> RowSizes {
         RowSizes { all: Arc::clone(self), tree, active: BTreeSet::new(), sealed: BTreeSet::new() }
-    }
-
-    /// Lets the trees store large values in pieces. That needs cluster version 4.
-    pub fn allow_pieces(&self) {
-        self.may_split.store(true, Relaxed);
     }
 
     /// The rows that should take no further data.
@@ -197,10 +190,6 @@ impl RowSizes {
 
 #[cfg(feature = "disk")]
 impl RowSizes {
-    pub(crate) fn may_split(&self) -> bool {
-        self.all.may_split.load(Relaxed)
-    }
-
     /// Returns what takes the changes of one write to the tree. Those of a checkpoint include the sealed buffers.
     pub(crate) fn of_write(&self, is_checkpoint: bool) -> impl Fn(&crate::Change) {
         let tables = BTreeSet::from_iter(self.all.rows().keys().map(|id| id.table));

@@ -96,7 +96,6 @@ impl Config {
             connections_per_address_max: port.connections_per_address_max,
             txn_keys_max: self.limits.txn_keys_max,
             txn_max_bytes: bytes(self.limits.txn_max),
-            txn_max_bytes_before_v3: bytes(self.txn_max_before_v3()),
             result_max_bytes: bytes(self.limits.result_max),
             scan_max_bytes: self.planned_memory() / 4,
             envelope_max_bytes: bytes(port.envelope_max),

@@ -26,8 +26,8 @@ const RECORD_BESIDE_BODY: u64 = SizeLimits::STANDARD.outcome as u64 + KEYS_AND_D
 pub(crate) const TXN_MAX: u64 = 16 << 20;
 
 impl Config {
-    /// Before cluster version 3 a transaction must fit the send queue and a frame.
-    pub(crate) fn txn_max_before_v3(&self) -> u64 {
+    /// The largest transaction that fits the send queue and an ordinary frame.
+    fn txn_max_in_one_frame(&self) -> u64 {
         let beside_outcome = self.peer_port.frame_max.saturating_sub(RECORD_BESIDE_BODY).max(1 << 10);
         self.limits.txn_max.min(self.peer_port.queue_max / 2).min(beside_outcome)
     }
@@ -329,7 +329,7 @@ impl Config {
             return Err(Problem::new("limits", "txn_max", text));
         }
         // The largest message holds a transaction's body and outcome, or all the rows that it read.
-        let body = if limits.txn_max > TXN_MAX { limits.txn_max } else { self.txn_max_before_v3() };
+        let body = if limits.txn_max > TXN_MAX { limits.txn_max } else { self.txn_max_in_one_frame() };
         let one_message = body + RECORD_BESIDE_BODY;
         if self.peer_port.frame_max < one_message {
             let text = format!(

@@ -12,7 +12,7 @@ use crate::binding::{Binding, Definition};
 use cql_txn::roles::{Need, Permission, Resource, Rights};
 use cql_txn::{Build, Keyspace, Schema, Storage, Table};
 use protocol::message::{SnapshotId, SnapshotLoss};
-use protocol::{ClusterVersion, GroupSet, Hlc, TableId};
+use protocol::{GroupSet, Hlc, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -46,15 +46,11 @@ impl Draft {
         rights: Option<&Rights>,
         is_wanted: impl Fn(&Keyspace, &Table) -> bool,
         random: u128,
-        version: ClusterVersion,
     ) -> Self {
         let readable = Vec::from_iter(schema.tables().filter(|(keyspace, table)| is_wanted(keyspace, table)));
         let tables = Vec::from_iter(readable.iter().map(|(_, table)| table.id));
         let groups = readable.iter().map(|(keyspace, table)| keyspace.group_of(table)).collect();
         let id = SnapshotId { number: (random >> 64) as u64, secret: random as u64 };
-        if version < ClusterVersion::V6 {
-            return Self { id, groups, tables, binding: None };
-        }
         let binding = Binding {
             nonce: id.secret,
             role_id: rights.map(|rights| rights.actor().id),
@@ -183,17 +179,16 @@ mod tests {
         assert!((0..bytes.len() - 1).all(|end| Token::decode(&bytes[..end]).is_none()));
     }
 
-    fn opened_at(version: ClusterVersion) -> Token {
+    fn opened() -> Token {
         let column = |id, name: &str, kind| Column { id, name: name.into(), ty: Type::Int, kind, descending: false };
         let columns = vec![column(0, "p", ColumnKind::PartitionKey), column(1, "v", ColumnKind::Regular)];
         let schema = Schema::of_local_tables([("k", "t", columns)].into_iter());
-        Draft::new(&schema, None, |_, _| true, 7 << 96 | 2, version).opened(Hlc(3), GroupSet::from_iter([1]))
+        Draft::new(&schema, None, |_, _| true, 7 << 96 | 2).opened(Hlc(3), GroupSet::from_iter([1]))
     }
 
     #[test]
-    fn only_a_token_of_cluster_version_6_has_a_binding_and_its_bytes_are_pinned() {
-        assert_eq!(opened_at(ClusterVersion::V5).binding, None);
-        let token = opened_at(ClusterVersion::V6);
+    fn the_bytes_of_a_token_are_pinned() {
+        let token = opened();
         let bytes = token.encode(b"");
         let pinned: [&[u8]; 3] = [
             b"\x80\0\0\0\x29\x94\x92\x92\xcf\0\0\0\x07\xb0\xd1\0\x06\xcf\x1f\xd2\x49\x7c\x06\xa5\x78\x3f\x03",
@@ -213,7 +208,7 @@ mod tests {
             |token| token.binding = None,
         ];
         for change in changes {
-            let mut token = opened_at(ClusterVersion::V6);
+            let mut token = opened();
             change(&mut token);
             assert_eq!(Token::decode(&token.encode(b"")), None, "{token:?}");
         }

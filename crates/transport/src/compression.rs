@@ -1,4 +1,4 @@
-//! Compresses the frames to a distant peer. It needs cluster version 6.
+//! Compresses the frames to a distant peer.
 //!
 //! ```text
 //! 0xffffffff | message count u32 | size u32 | LZ4 of the messages      the payload of a frame that announces no message

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use auth::{IdentityRecord, KeyRing, NodeSecrets, Party};
 
-use crate::version1;
 use crate::{Error, FrameStatus, Introduction, Profile, RunPosition, Settings, Versions};
 
 /// A source of random bytes for handshake nonces and reconnect jitter.
@@ -148,11 +147,6 @@ impl Endpoint {
 
     pub(crate) fn status(&self) -> FrameStatus {
         FrameStatus { versions: self.versions(), synced: self.synced.get().map(|source| source()).unwrap_or_default() }
-    }
-
-    /// The oldest wire version accepted.
-    pub(crate) fn wire_min(&self) -> u16 {
-        version1::wire_min(*self.settings.wire.start(), self.versions())
     }
 
     pub fn epoch(&self) -> u64 {

@@ -7,23 +7,22 @@
 //!    frame holds a [`Profile`].
 //! 4. The acceptor admits or refuses the dialler; see `verdict.rs`.
 //!
-//! `version1.rs` lists what older peers leave out.
+//! Each side refuses a peer whose build is below [`ClusterVersion::FLOOR`].
 //!
 //! Every derived key depends on both hellos, so a replayed or modified handshake fails. A dialler that receives a wrong
 //! MAC still sends its proof, which reveals nothing and lets the acceptor log the same cause.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use auth::frame::{HEADER_LEN, MAC_LEN, Tag, claimed_len};
 use auth::{ClusterDigest, Opener, Party, Refused, Sealer, Session, Suite};
-use protocol::NodeId;
+use protocol::{ClusterVersion, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use crate::hello::{HELLO_LEN, Hello, common_version};
-use crate::{
-    Candidate, Endpoint, Introduction, Profile, Refusal, RefusalKind, Versions, successors, verdict, version1,
-};
+use crate::{Candidate, Endpoint, Introduction, Profile, Refusal, RefusalKind, Versions, successors, verdict};
 
 const PROOF_LEN: usize = HEADER_LEN + MAC_LEN;
 
@@ -60,6 +59,8 @@ pub enum HandshakeFailure {
         "node {node} speaks wire versions {theirs_min} to {theirs_max}, this node {ours_min} to {ours_max}; upgrade the node that runs the older build"
     )]
     NoCommonVersion { node: u32, theirs_min: u16, theirs_max: u16, ours_min: u16, ours_max: u16 },
+    #[error("node {0} runs an earlier release; {advice}", advice = ClusterVersion::BELOW_FLOOR)]
+    BelowFloor(u32),
     #[error(
         "node {0} does not hold the key of its identity record; check that both nodes have the same identity files"
     )]
@@ -127,7 +128,7 @@ impl HandshakeFailure {
             Self::OwnId(_) => 7,
             Self::WrongAddressee { .. } => 8,
             Self::WrongNode { .. } => 9,
-            Self::NoCommonVersion { .. } => 10,
+            Self::NoCommonVersion { .. } | Self::BelowFloor(_) => 10,
             Self::WrongKey(_) => 11,
             Self::BadProof { .. } => 12,
             Self::NoKey { .. } => 13,
@@ -165,8 +166,8 @@ pub(crate) struct Dialled {
     pub(crate) sealer: Sealer,
     /// See [`auth::KeyRing::key_numbers`].
     pub(crate) key_numbers: [Option<u16>; 2],
-    /// The acceptor's versions; `None` in wire version 1, which has no verdict.
-    pub(crate) admitted_by: Option<Versions>,
+    /// The acceptor's versions.
+    pub(crate) admitted_by: Versions,
     pub(crate) peer: Party,
     pub(crate) wire: u16,
 }
@@ -178,7 +179,6 @@ pub(crate) struct Accepted {
     /// See [`auth::KeyRing::key_numbers`].
     pub(crate) key_numbers: [Option<u16>; 2],
     pub(crate) peer: Party,
-    pub(crate) wire: u16,
 }
 
 /// Runs the dialler's side of the handshake with node `peer`.
@@ -211,16 +211,16 @@ pub(crate) async fn dial(
     sealer.set_epoch(endpoint.epoch());
     let (introduction, profile) = endpoint.introduction();
     let mut proof = Vec::with_capacity(PROOF_LEN + Introduction::LEN);
-    sealer.seal(&introduction.encode()[..version1::introduction_len(wire)], 0, &mut proof).map_err(no_key)?;
-    if proven && !version1::is_wire(wire) {
+    sealer.seal(&introduction.encode(), 0, &mut proof).map_err(no_key)?;
+    if proven {
         sealer.seal(&profile.encode(), 0, &mut proof).map_err(no_key)?;
     }
     tls::send(stream, &proof).await?;
     if !proven {
         return Err(HandshakeFailure::WrongKey(peer));
     }
-    let admitted_by =
-        if version1::has_admission(wire) { Some(verdict::read(stream, endpoint, &session).await?) } else { None };
+    let admitted_by = verdict::read(stream, endpoint, &session).await?;
+    check_floor(peer, admitted_by)?;
     Ok(Dialled { sealer, key_numbers, admitted_by, peer: theirs.from, wire })
 }
 
@@ -263,22 +263,41 @@ pub(crate) async fn accept(
     }
     let mut opener = endpoint.ring.opener(&session).map_err(no_key)?;
     opener.set_epoch_floor(endpoint.epoch_floor());
-    let introduction = read_proof(stream, &mut opener, version1::introduction_len(wire)).await?;
-    if let Some(introduction) = introduction {
-        let profile = if version1::is_wire(wire) { None } else { Some(read_profile(stream, &mut opener).await?) };
-        let candidate = Candidate { node: NodeId(node), incarnation: theirs.from.incarnation, introduction, profile };
-        let admitted = admit(candidate).await;
-        verdict::write(stream, endpoint, &session, admitted.as_ref().err()).await?;
-        admitted.map_err(HandshakeFailure::PeerRefused)?;
-    } else if version1::has_admission(wire) {
-        return Err(HandshakeFailure::NotAPeer);
+    let introduction = read_proof(stream, &mut opener).await?;
+    let profile = read_profile(stream, &mut opener).await?;
+    if let Err(failure) = check_floor(node, profile.versions) {
+        let refusal = Refusal { kind: RefusalKind::Unavailable, reason: failure.to_string() };
+        verdict::write(stream, endpoint, &session, Some(&refusal)).await?;
+        return Err(failure);
     }
-    Ok(Accepted { opener, key_numbers, peer: theirs.from, wire })
+    let candidate = Candidate { node: NodeId(node), incarnation: theirs.from.incarnation, introduction, profile };
+    let admitted = admit(candidate).await;
+    verdict::write(stream, endpoint, &session, admitted.as_ref().err()).await?;
+    admitted.map_err(HandshakeFailure::PeerRefused)?;
+    Ok(Accepted { opener, key_numbers, peer: theirs.from })
+}
+
+/// Whether node `peer` answers at `address` with a release before this one. It stops after the hellos, so the peer
+/// records nothing.
+pub async fn runs_earlier_release(endpoint: Arc<Endpoint>, peer: u32, address: String) -> bool {
+    let (_link, task) = crate::link::unchecked_link(Arc::clone(&endpoint), peer, address);
+    let Ok(mut stream) = task.open_stream().await else { return false };
+    let ours = new_hello(&endpoint, peer);
+    let exchange = async {
+        tls::send(&mut stream, &ours.encode()).await.ok()?;
+        Hello::decode(&read_first(&mut stream).await.ok()?)
+    };
+    let theirs = tokio::time::timeout(endpoint.settings.handshake_timeout, exchange).await.ok().flatten();
+    theirs.is_some_and(|theirs| theirs.wire.end() < ours.wire.end())
+}
+
+fn check_floor(node: u32, versions: Versions) -> Result<(), HandshakeFailure> {
+    if versions.supported < ClusterVersion::FLOOR as u8 { Err(HandshakeFailure::BelowFloor(node)) } else { Ok(()) }
 }
 
 fn new_hello(endpoint: &Endpoint, to: u32) -> Hello {
     Hello {
-        wire: endpoint.wire_min()..=*endpoint.settings.wire.end(),
+        wire: endpoint.settings.wire.clone(),
         suite: endpoint.ring.suite() as u8,
         cluster: endpoint.ring.digest(),
         from: endpoint.party(),
@@ -314,19 +333,17 @@ async fn read_profile(stream: &mut (impl AsyncRead + Unpin), opener: &mut Opener
 async fn read_proof(
     stream: &mut (impl AsyncRead + Unpin),
     opener: &mut Opener,
-    payload_len: usize,
-) -> Result<Option<Introduction>, HandshakeFailure> {
+) -> Result<Introduction, HandshakeFailure> {
     let node = opener.from();
     let mut proof = [0; PROOF_LEN + Introduction::LEN];
-    let proof = &mut proof[..PROOF_LEN + payload_len];
-    stream.read_exact(proof).await?;
+    stream.read_exact(&mut proof).await?;
     let claimed = proof.first_chunk().map_or(0, claimed_len);
     let found = proof.len();
     if claimed != found as u64 {
         return Err(HandshakeFailure::BadProof { node, refused: Refused::Length { claimed, found } });
     }
-    match opener.open(proof) {
-        Ok(payload) => Ok(Introduction::decode(payload.get().bytes)),
+    match opener.open(&proof) {
+        Ok(payload) => Introduction::decode(payload.get().bytes).ok_or(HandshakeFailure::NotAPeer),
         Err(Refused::BadTag) => Err(HandshakeFailure::WrongKey(node)),
         Err(refused) => Err(HandshakeFailure::BadProof { node, refused }),
     }
@@ -353,6 +370,9 @@ fn check_addressee(endpoint: &Endpoint, theirs: &Hello) -> Result<(), HandshakeF
 }
 
 fn no_common_version(ours: &Hello, theirs: &Hello) -> HandshakeFailure {
+    if theirs.wire.end() < ours.wire.start() {
+        return HandshakeFailure::BelowFloor(theirs.from.node);
+    }
     HandshakeFailure::NoCommonVersion {
         node: theirs.from.node,
         theirs_min: *theirs.wire.start(),

@@ -78,7 +78,7 @@ fn members_agree_and_the_next_frame_opens() {
     let (dialled, accepted) = handshake(&node(&nodes, 1), &node(&nodes, 2), 2);
     let mut dialled = dialled.unwrap();
     let mut accepted = accepted.unwrap();
-    assert_eq!((dialled.wire, accepted.wire), (4, 4));
+    assert_eq!(dialled.wire, 5);
     assert_eq!(dialled.peer, Party { node: 2, incarnation: 102 });
     assert_eq!(accepted.peer, Party { node: 1, incarnation: 101 });
     let mut frame = Vec::new();
@@ -165,8 +165,8 @@ fn versions_without_overlap_are_named_at_both_ends() {
         text,
         "node 2 speaks wire versions 3 to 4, this node 1 to 2; upgrade the node that runs the older build"
     );
-    let (dialled, accepted) = handshake(&with(1, 1..=4), &with(2, 2..=3), 2);
-    assert_eq!((dialled.unwrap().wire, accepted.unwrap().wire), (3, 3));
+    assert!(outcome.1.unwrap_err().to_string().starts_with("node 1 runs an earlier release; a rolling upgrade"));
+    assert_eq!(handshake(&with(1, 1..=4), &node(&nodes, 2), 2).0.unwrap().wire, 4);
 }
 
 /// Forwards `count` bytes with bit `flip` inverted. Returns false if either side has closed.
@@ -260,31 +260,28 @@ fn both_ends_learn_the_reason_for_a_refusal() {
     let nodes = TestCluster::new(2);
     let one = node(&nodes, 1);
     let two = node(&nodes, 2);
-    let old = endpoint(nodes.ring(1), Settings { wire: 1..=3, ..Settings::default() });
-    for (kind, at_dialler, at_old_dialler, at_acceptor) in [
-        (RefusalKind::Journal, "disowned", "disowned", "other_journal"),
-        (RefusalKind::Placement, "placement", "closed", "placement"),
-        (RefusalKind::Duplicate, "duplicate", "closed", "duplicate"),
-        (RefusalKind::Unavailable, "unavailable", "closed", "unavailable"),
+    for (kind, at_dialler, at_acceptor) in [
+        (RefusalKind::Journal, "disowned", "other_journal"),
+        (RefusalKind::Placement, "placement", "placement"),
+        (RefusalKind::Duplicate, "duplicate", "duplicate"),
+        (RefusalKind::Unavailable, "unavailable", "unavailable"),
     ] {
         let refuse = async |_| Err(Refusal { kind, reason: "the reason".to_owned() });
         let outcome = handshake_with(&one, &two, 2, refuse);
         assert_eq!(causes(&outcome), (at_dialler, at_acceptor));
         assert_eq!(outcome.0.unwrap_err().to_string(), "handshake refused: the reason");
-        assert_eq!(causes(&handshake_with(&old, &two, 2, refuse)), (at_old_dialler, at_acceptor));
     }
 }
 
 #[test]
-fn wire_version_3_is_accepted_until_cluster_version_2_is_active() {
+fn a_build_below_the_floor_is_told_what_to_do_in_both_directions() {
     let nodes = TestCluster::new(2);
-    let old = endpoint(nodes.ring(1), Settings { wire: 1..=3, ..Settings::default() });
-    let new = node(&nodes, 2);
-    for (active, cause) in [(1, "ok"), (2, "no_common_version")] {
-        let versions = Versions { supported: 2, required: 2, active, ..Versions::default() };
-        new.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
-        assert_eq!(causes(&handshake(&old, &new, 2)), (cause, cause));
-        assert_eq!(causes(&handshake(&new, &old, 1)), (cause, cause));
+    let (old, new) = (node(&nodes, 1), node(&nodes, 2));
+    let versions = Versions { supported: ClusterVersion::FLOOR as u8 - 1, ..Versions::default() };
+    old.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
+    let (dialled, accepted) = handshake(&old, &new, 2);
+    for failure in [dialled.unwrap_err(), accepted.unwrap_err(), handshake(&new, &old, 1).0.unwrap_err()] {
+        assert!(failure.to_string().ends_with(ClusterVersion::BELOW_FLOOR), "{failure}");
     }
 }
 
@@ -302,12 +299,7 @@ fn transcript(wire: u16, verdict: Result<(), Refusal>) -> String {
     let admit = async |candidate| {
         assert_eq!(
             candidate,
-            Candidate {
-                node: NodeId(one.own()),
-                incarnation: one.incarnation,
-                introduction,
-                profile: (wire >= 4).then_some(profile)
-            }
+            Candidate { node: NodeId(one.own()), incarnation: one.incarnation, introduction, profile }
         );
         verdict
     };
@@ -331,8 +323,6 @@ fn transcript(wire: u16, verdict: Result<(), Refusal>) -> String {
 fn handshake_bytes_are_pinned() {
     let refused = |kind| Err(Refusal { kind, reason: "no".to_owned() });
     let cases = [
-        (3, Ok(())),
-        (3, refused(RefusalKind::Journal)),
         (4, Ok(())),
         (4, refused(RefusalKind::Journal)),
         (4, refused(RefusalKind::Placement)),
@@ -341,13 +331,4 @@ fn handshake_bytes_are_pinned() {
     ];
     let found = cases.map(|(wire, verdict)| transcript(wire, verdict)).join("\n");
     assert_eq!(found, include_str!("../tests/golden/handshakes.hex"));
-}
-
-#[test]
-fn wire_version_1_has_no_admission_check() {
-    let nodes = TestCluster::new(2);
-    let old = endpoint(nodes.ring(1), Settings { wire: 1..=1, ..Settings::default() });
-    let refuse_all = async |_| Err(Refusal::other_journal(1));
-    assert_eq!(causes(&handshake_with(&old, &node(&nodes, 2), 2, refuse_all)), ("ok", "ok"));
-    assert_eq!(causes(&handshake_with(&node(&nodes, 2), &old, 1, refuse_all)), ("ok", "ok"));
 }

@@ -33,7 +33,6 @@ mod successors;
 #[path = "../tests/support/rings.rs"]
 mod test_rings;
 mod verdict;
-mod version1;
 
 pub use batch::{Batch, BatchError, Messages};
 pub use counters::{Counter, HandshakeCounters, InboundCounters, LinkCounters, ListenerCounters};
@@ -41,7 +40,7 @@ pub use directory::{Directory, Signed, ask_directory};
 pub use endpoint::{Endpoint, Entropy};
 pub use error::Error;
 pub use frame::{CutError, FrameDecoder};
-pub use handshake::HandshakeFailure;
+pub use handshake::{HandshakeFailure, runs_earlier_release};
 pub use link::{Link, SendError, link};
 pub use link_task::LinkTask;
 pub use listener::{Inbound, Listener};

@@ -27,7 +27,6 @@ pub enum SendError {
 #[derive(Debug)]
 pub struct Link {
     peer: u32,
-    endpoint: Arc<Endpoint>,
     shared: Arc<Shared>,
 }
 
@@ -80,8 +79,8 @@ pub(crate) fn unchecked_link(endpoint: Arc<Endpoint>, peer: u32, address: String
         is_distant: AtomicBool::new(false),
         connection: Mutex::default(),
     });
-    let task = LinkTask::new(Arc::clone(&endpoint), peer, address, Arc::clone(&shared));
-    (Link { peer, endpoint, shared }, task)
+    let task = LinkTask::new(endpoint, peer, address, Arc::clone(&shared));
+    (Link { peer, shared }, task)
 }
 
 impl Link {
@@ -92,16 +91,10 @@ impl Link {
     }
 
     /// Like [`Self::send`], for a message that no timer repeats. If the queue is full, up to 64 MiB of such messages wait
-    /// beside it. From cluster version 4, one of up to [`MESSAGE_MAX`] is sent in pieces.
+    /// beside it. One of up to [`MESSAGE_MAX`] is sent in pieces.
     pub fn send_or_hold(&self, message: &[u8]) -> Result<(), SendError> {
         let queue = &self.shared.queue;
-        let max = if message.len() <= queue.standard_max() || !self.takes_oversized() {
-            queue.standard_max()
-        } else if self.has_version_4() {
-            queue.whole_max().max(MESSAGE_MAX)
-        } else {
-            queue.whole_max()
-        };
+        let max = queue.whole_max().max(MESSAGE_MAX);
         let too_long = SendError::TooLong { len: message.len(), max };
         let pushed = if message.len() <= max { queue.push_or_hold(message) } else { Err(too_long) };
         if pushed.inspect_err(|error| self.note_refusal(*error))? {
@@ -129,17 +122,13 @@ impl Link {
     }
 
     fn push(&self, message: &[u8], priority: Priority) -> Result<(), SendError> {
-        let max = self.shared.queue.standard_max();
-        if message.len() > max && !self.takes_oversized() {
-            return Err(SendError::TooLong { len: message.len(), max });
-        }
         if self.shared.queue.push(message, priority)? {
             self.shared.wake.notify_one();
         }
         Ok(())
     }
 
-    /// The frames to a distant peer are compressed, from cluster version 6 on.
+    /// The frames to a distant peer are compressed.
     pub fn set_distant(&self, is_distant: bool) {
         self.shared.is_distant.store(is_distant, Ordering::Relaxed);
     }
@@ -159,33 +148,9 @@ impl Link {
         connection.incarnation.filter(|_| !connection.versions.is_hardened_only)
     }
 
-    /// Whether the peer is connected, and its build knows the messages of quorum and hardened tables.
+    /// Whether the peer is connected, even if it serves only hardened tables.
     pub fn reaches_quorum_tables(&self) -> bool {
-        let connection = self.shared.connection();
-        connection.incarnation.is_some() && connection.versions.supported >= 2
-    }
-
-    /// False if the peer runs a build that closes the connection on a frame above its `frame_max`.
-    pub fn takes_oversized(&self) -> bool {
-        self.supported_version().is_none_or(|version| version >= 3)
-    }
-
-    /// See [`Self::has_version`].
-    pub fn has_version_4(&self) -> bool {
-        self.has_version(4)
-    }
-
-    /// Whether the peer may be sent the formats of this cluster version. A node that serves only hardened tables has no
-    /// cluster version, and goes by the peer's build.
-    pub fn has_version(&self, version: u8) -> bool {
-        let own = self.endpoint.versions();
-        own.active >= version || own.is_hardened_only && self.supported_version() >= Some(version)
-    }
-
-    /// The newest cluster version that the peer's build supports, while it is connected.
-    pub fn supported_version(&self) -> Option<u8> {
-        let connection = self.shared.connection();
-        connection.incarnation.map(|_| connection.versions.supported)
+        self.shared.connection().incarnation.is_some()
     }
 
     /// Waits until the connection has been lost or re-established since the previous call. Only one task may wait.
@@ -234,13 +199,12 @@ impl Drop for Link {
 }
 
 impl Shared {
-    pub(crate) fn set_up(&self, incarnation: u64, admitted_by: Option<Versions>) {
+    pub(crate) fn set_up(&self, incarnation: u64, versions: Versions) {
         let mut connection = self.connection();
         if connection.failure.is_some() {
             self.changed.notify_one();
         }
-        let versions = admitted_by.unwrap_or_default();
-        let admitted_by = admitted_by.filter(|versions| !versions.is_hardened_only);
+        let admitted_by = Some(versions).filter(|versions| !versions.is_hardened_only);
         let state = LinkState { has_tried: true, admitted_by, ..LinkState::default() };
         *connection = Connection { incarnation: Some(incarnation), versions, state, ..Connection::default() };
     }

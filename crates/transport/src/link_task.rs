@@ -16,7 +16,6 @@ use crate::handshake::{Dialled, dial};
 use crate::link::Shared;
 use crate::queue::Taken;
 use crate::socket::{self, prepare, timed_out};
-use crate::version1;
 use crate::{Endpoint, HandshakeFailure, successors};
 
 /// Keeps one link connected and writes its queue. Spawn [`LinkTask::run`] once.
@@ -39,8 +38,6 @@ pub(crate) enum Failure {
     Lost(io::Error),
     #[error("cannot seal a frame: {0}")]
     Seal(auth::Error),
-    #[error("the peer's build is too old for the cluster version; upgrade it")]
-    Outdated,
 }
 
 /// How a connection has ended without a failure.
@@ -153,17 +150,17 @@ impl LinkTask {
                 () = self.shared.wake.notified() => false,
                 lost = end_of(&mut stream) => return Err(Failure::Lost(lost)),
                 () = self.shared.stop.notified() => true,
-                () = &mut heartbeat, if !version1::is_wire(wire) => {
+                () = &mut heartbeat => {
                     if self.shared.is_superseded() {
                         return Err(Failure::Lost(io::Error::other("the peer has restarted")));
                     }
                     heartbeat.as_mut().reset(Instant::now() + period);
-                    self.write_frame(&mut stream, &mut sealer, wire, &mut vec![0; HEADER_LEN], 0).await?;
+                    self.write_frame(&mut stream, &mut sealer, &mut vec![0; HEADER_LEN], 0).await?;
                     false
                 }
             };
             while let Some(taken) = self.shared.queue.take() {
-                self.write(&mut stream, &mut sealer, wire, taken).await?;
+                self.write(&mut stream, &mut sealer, taken).await?;
             }
             if closing {
                 // All frames are written, and dropping the socket closes it even if shutdown fails.
@@ -194,15 +191,10 @@ impl LinkTask {
         &self,
         stream: &mut Stream,
         sealer: &mut Sealer,
-        wire: u16,
         frame: &mut Vec<u8>,
         count: u32,
     ) -> Result<(), Failure> {
-        if !version1::is_wire(wire) {
-            frame.extend_from_slice(&self.endpoint.status().encode());
-        } else if wire < self.endpoint.wire_min() {
-            return Err(Failure::Outdated);
-        }
+        frame.extend_from_slice(&self.endpoint.status().encode());
         sealer.set_epoch(self.endpoint.epoch());
         sealer.seal_in_place(frame, count).map_err(Failure::Seal)?;
         let limit = self.endpoint.settings.write_timeout;
@@ -210,13 +202,13 @@ impl LinkTask {
         written.unwrap_or_else(|_| Err(timed_out("writing", limit))).map_err(Failure::Lost)
     }
 
-    async fn write(&self, stream: &mut Stream, sealer: &mut Sealer, wire: u16, taken: Taken) -> Result<(), Failure> {
+    async fn write(&self, stream: &mut Stream, sealer: &mut Sealer, taken: Taken) -> Result<(), Failure> {
         let Taken { mut frame, count, ended } = taken;
         let payload = frame.len() - HEADER_LEN;
-        let may_compress = self.shared.is_distant.load(Ordering::Relaxed) && self.endpoint.versions().active >= 6;
+        let may_compress = self.shared.is_distant.load(Ordering::Relaxed);
         let mut compressed = if may_compress { compression::compress(&frame, count) } else { None };
         let (sent, count) = compressed.as_mut().map_or((&mut frame, count), |compressed| (compressed, 0));
-        let written = self.write_frame(stream, sealer, wire, sent, count).await;
+        let written = self.write_frame(stream, sealer, sent, count).await;
         let counters = &self.shared.counters;
         match &written {
             Ok(()) => {
@@ -231,7 +223,7 @@ impl LinkTask {
     }
 
     fn report(&self, failure: &Failure) {
-        if matches!(failure, Failure::Lost(_) | Failure::Seal(_) | Failure::Outdated) {
+        if matches!(failure, Failure::Lost(_) | Failure::Seal(_)) {
             self.shared.counters.losses.add(1);
         }
         self.shared.set_refusal(match failure {

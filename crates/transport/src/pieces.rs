@@ -1,4 +1,4 @@
-//! A message that is too large for a frame travels in pieces. It needs cluster version 4.
+//! A message that is too large for a frame travels in pieces.
 //!
 //! ```text
 //! piece   length of the message u32 | offset u32 | bytes        the payload of a frame that announces no message

@@ -119,7 +119,7 @@ impl Queue {
     }
 
     /// The longest message that fits a frame of the configured size.
-    pub(crate) fn standard_max(&self) -> usize {
+    fn standard_max(&self) -> usize {
         self.payload_max - PREFIX
     }
 

@@ -16,7 +16,6 @@ use crate::handshake::Accepted;
 use crate::listener::{Inbound, Port};
 use crate::pieces::{self, Assembly};
 use crate::registry::{Arrival, Registration};
-use crate::version1;
 use crate::{Batch, BatchError, CutError, FrameDecoder, FrameStatus};
 
 /// A connection delivers this many bytes, and the rest of a frame, before it waits for [`Inbound::processed`].
@@ -64,13 +63,13 @@ pub struct Incoming {
 impl Incoming {
     /// Registers the connection, which replaces the peer's previous one.
     pub(crate) fn new<I>(port: &Port<I>, stream: Stream, accepted: Accepted, address: SocketAddr) -> Self {
-        let Accepted { peer, wire, .. } = accepted;
+        let peer = accepted.peer;
         let (registration, arrival) = port.registry.enter(peer);
         let node = peer.node;
         if arrival == Arrival::Duplicate {
             warn!(node, %address, "two processes are connecting alternately as node {node}; stop one of them");
         } else {
-            info!(node, %address, wire, replaced = (arrival == Arrival::Replaced), "node {node} connected");
+            info!(node, %address, replaced = (arrival == Arrival::Replaced), "node {node} connected");
         }
         let endpoint = Arc::clone(&port.endpoint);
         let registry = Arc::downgrade(&port.registry);
@@ -136,9 +135,6 @@ async fn read_frames(
             Ok(count) => cutter.filled(count),
             Err(error) => return End::Io(error),
         }
-        if accepted.wire < endpoint.wire_min() {
-            return End::Outdated;
-        }
         let revision = endpoint.revision();
         if revision != checked_revision {
             if endpoint.ring().key_numbers(accepted.peer.node) == accepted.key_numbers {
@@ -190,7 +186,7 @@ fn take_frames(
             End::Refused(refused)
         })?;
         let mut status = FrameStatus::default();
-        let payload = payload.try_map(|payload| take_status(payload, accepted.wire, &mut status)).map_err(malformed)?;
+        let payload = payload.try_map(|payload| take_status(payload, &mut status)).map_err(malformed)?;
         let is_piece = pieces::is_piece(payload.get());
         let mut whole = (Vec::new(), 0);
         if compression::is_compressed(payload.get()) {
@@ -217,11 +213,8 @@ fn take_frames(
     Ok(bytes)
 }
 
-/// Moves the sender's status from the payload to `status`, if the wire version has one.
-fn take_status<'a>(payload: Payload<'a>, wire: u16, status: &mut FrameStatus) -> Result<Payload<'a>, BatchError> {
-    if version1::is_wire(wire) {
-        return Ok(payload);
-    }
+/// Moves the sender's status from the payload to `status`.
+fn take_status<'a>(payload: Payload<'a>, status: &mut FrameStatus) -> Result<Payload<'a>, BatchError> {
     let (bytes, trailer) = payload.bytes.split_last_chunk().ok_or(BatchError::NoStatus)?;
     *status = FrameStatus::decode(trailer);
     Ok(Payload { bytes, ..payload })

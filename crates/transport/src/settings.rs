@@ -27,7 +27,8 @@ pub struct Settings {
     pub backoff: RangeInclusive<Duration>,
     /// Interval between heartbeats on each link.
     pub heartbeat: Duration,
-    /// Supported wire versions. 0 is not a valid version.
+    /// Supported wire versions. 0 is not a valid version. Each release raises the last, so that its hello tells it from
+    /// earlier ones.
     pub wire: RangeInclusive<u16>,
     /// TLS for inbound and outbound connections, if it is turned on.
     pub tls: Option<Arc<PortTls>>,
@@ -45,7 +46,7 @@ impl Default for Settings {
             write_timeout: Duration::from_secs(10),
             backoff: Duration::from_millis(50)..=Duration::from_secs(2),
             heartbeat: Duration::from_millis(500),
-            wire: 1..=4,
+            wire: 4..=5,
             tls: None,
         }
     }

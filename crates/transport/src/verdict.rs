@@ -1,15 +1,15 @@
 //! The last handshake message, in which the acceptor admits or refuses an authenticated dialler.
 //!
 //! It consists of a code byte, a u16 length, a body and a MAC. The body holds the acceptor's [`Versions`], or the reason
-//! for a refusal as UTF-8. See `version1.rs` for older peers.
+//! for a refusal as UTF-8.
 
 use auth::Session;
 use auth::frame::MAC_LEN;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
-use crate::{Endpoint, HandshakeFailure, Refusal, RefusalKind, Versions, version1};
+use crate::{Endpoint, HandshakeFailure, Refusal, RefusalKind, Versions};
 
-pub(crate) const ADMITTED: u8 = 1;
+const ADMITTED: u8 = 1;
 
 /// Adds the verdict to the session's transcript, so that the handshake MAC of the result covers it.
 fn with_verdict(session: &Session, verdict: &[u8]) -> Session {
@@ -32,12 +32,7 @@ pub(crate) async fn write(
     session: &Session,
     refusal: Option<&Refusal>,
 ) -> Result<(), HandshakeFailure> {
-    let mut bytes = if version1::is_wire(session.wire) {
-        let Some(bytes) = version1::encode_verdict(refusal) else { return Ok(()) };
-        bytes
-    } else {
-        encode(refusal, endpoint.versions())
-    };
+    let mut bytes = encode(refusal, endpoint.versions());
     let mac = endpoint.ring.handshake_mac(&with_verdict(session, &bytes));
     bytes.extend(mac.map_err(|problem| HandshakeFailure::NoKey { node: session.from.node, problem })?);
     Ok(tls::send(stream, &bytes).await?)
@@ -50,22 +45,16 @@ pub(crate) async fn read(
     session: &Session,
 ) -> Result<Versions, HandshakeFailure> {
     let node = session.to.node;
-    let mut bytes = vec![stream.read_u8().await?];
-    if !version1::is_wire(session.wire) {
-        let len = stream.read_u16().await?;
-        bytes.extend(len.to_be_bytes());
-        bytes.resize(3 + usize::from(len), 0);
-        stream.read_exact(&mut bytes[3..]).await?;
-    }
+    let code = stream.read_u8().await?;
+    let len = stream.read_u16().await?;
+    let mut bytes = [&[code][..], &len.to_be_bytes()].concat();
+    bytes.resize(3 + usize::from(len), 0);
+    stream.read_exact(&mut bytes[3..]).await?;
     let mut mac = [0; MAC_LEN];
     stream.read_exact(&mut mac).await?;
     let is_authentic = endpoint.ring.check_handshake_mac(&with_verdict(session, &bytes), &mac);
     if !is_authentic.map_err(|problem| HandshakeFailure::NoKey { node, problem })? {
         return Err(HandshakeFailure::WrongKey(node));
-    }
-    let code = bytes[0];
-    if version1::is_wire(session.wire) {
-        return version1::decode_verdict(code, session.from.node).map_err(HandshakeFailure::RefusedByPeer);
     }
     let body = &bytes[3..];
     if code == ADMITTED {

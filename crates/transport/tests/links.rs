@@ -9,7 +9,7 @@ use crate::support::{Port, connect, endpoint, on_one_thread, test_settings, unti
 use auth::Verified;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use transport::{Batch, Inbound, Introduction, Listener, Profile, SendError, Settings, Versions, link};
+use transport::{Batch, Inbound, Listener, SendError, Settings, link};
 
 #[test]
 fn two_nodes_exchange_100_000_messages_in_order() {
@@ -289,48 +289,16 @@ fn link_to_a_node_without_identity_is_refused() {
 }
 
 #[test]
-fn cluster_version_2_closes_open_links_with_an_older_build() {
-    on_one_thread(async {
-        let nodes = TestCluster::new(2);
-        let (old, new) = (
-            endpoint(nodes.ring(1), Settings { wire: 1..=3, ..test_settings() }),
-            endpoint(nodes.ring(2), test_settings()),
-        );
-        let ports = [Port::open(&old, "127.0.0.1:0").await, Port::open(&new, "127.0.0.1:0").await];
-        let links = [connect(&new, 1, &ports[0].address), connect(&old, 2, &ports[1].address)];
-        until(|| links.iter().all(|link| link.connected_to().is_some())).await;
-        let versions = Versions { supported: 2, required: 2, active: 2, ..Versions::default() };
-        new.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
-        for (link, port) in links.iter().zip(&ports) {
-            link.send(b"message").unwrap();
-            until(|| link.counters().handshake_failures.of("no_common_version") > 0).await;
-            assert_eq!(port.inbox.len(), 0);
-        }
-    });
-}
-
-#[test]
-fn a_message_beyond_the_frame_limit_arrives_in_pieces_from_cluster_version_4() {
+fn a_message_beyond_the_frame_limit_arrives_in_pieces() {
     on_one_thread(async {
         let nodes = TestCluster::new(2);
         let settings = Settings { queue_max: 1000, frame_max: 4000, ..test_settings() };
         let one = endpoint(nodes.ring(1), settings.clone());
         let two = endpoint(nodes.ring(2), settings);
-        let activate = |active| {
-            let versions = Versions { supported: 4, required: active, active, ..Versions::default() };
-            for node in [&one, &two] {
-                node.introduce_as(Introduction::default(), Profile { versions, ..Profile::default() });
-            }
-        };
-        activate(3);
         let port = Port::open(&two, "127.0.0.1:0").await;
         let link = connect(&one, 2, &port.address);
         until(|| link.connected_to().is_some()).await;
         let long = Vec::from_iter((0..10_000u32).map(|at| (at % 251) as u8));
-        assert!(matches!(link.send_or_hold(&long), Err(SendError::TooLong { len: 10_000, .. })));
-        assert_eq!(link.counters().refused_full.get(), 1);
-
-        activate(4);
         link.send_or_hold(&long).unwrap();
         link.send(b"small").unwrap();
         link.send_or_hold(&long[1..]).unwrap();

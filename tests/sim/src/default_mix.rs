@@ -75,9 +75,7 @@ fn may_reach(mutant: Mutant, seed: u64) -> bool {
         Mutant::BallotBoundByClock => leaves(Leftover::Promise),
         Mutant::InvalidatedIdsAwaited => leaves(Leftover::Invalidation),
         // A larger cluster mostly has its quorums without a joining node.
-        Mutant::JoinerVotesAtOnce => {
-            founding.is_some_and(|founding| founding.allows_learners && founding.cluster.metadata.members.len() <= 2)
-        }
+        Mutant::JoinerVotesAtOnce => founding.is_some_and(|founding| founding.cluster.metadata.members.len() <= 2),
         Mutant::FencedNodeErasesAtOnce | Mutant::ProposesWithoutQuorum | Mutant::OnlySilenceFences => {
             // Fencing needs three replicas, which a smaller cluster rarely reaches.
             founding.is_some_and(|founding| founding.cluster.metadata.members.len() > 2)

@@ -263,31 +263,29 @@ impl Search {
                 Mutant::BundleWaitsWhole | Mutant::OutcomeNeverSplit | Mutant::BundleRecoveryWaits
             )),
             has_feed: self.checkers == ["T-FEED"],
-            has_bundles: Some(
-                matches!(
-                        mutant,
-                        Mutant::BundleRetriedWhole
-                            | Mutant::OutdatedEntryLosesNewWrites
-                            | Mutant::ForeignSweepTrusted
-                            | Mutant::ComparedBeforeFlush
-                            | Mutant::RejoinsBeforeApplying
-                            | Mutant::SnapshotReadsStaleRows
-                            | Mutant::BundledReadIgnoresDeps
-                            | Mutant::BundleIgnoresNewReplicas
-                            | Mutant::BundleWaitsWhole
-                            | Mutant::SplitIgnoresLinks
-                            | Mutant::SplitSkipsWait
-                            | Mutant::SplitKeyReadAgain
-                            | Mutant::SplitNotReplayed
-                            | Mutant::CopyRefersToOldRecord
-                            | Mutant::OutcomeNeverSplit
-                            | Mutant::BundleRecoveryWaits
-                            | Mutant::BundleTakesFastQuorum
-                            | Mutant::MemberMissesWrite
-                            | Mutant::FirstMemberWins
-                            | Mutant::MemberReadsExpired
-                    ),
-            ),
+            has_bundles: Some(matches!(
+                mutant,
+                Mutant::BundleRetriedWhole
+                    | Mutant::OutdatedEntryLosesNewWrites
+                    | Mutant::ForeignSweepTrusted
+                    | Mutant::ComparedBeforeFlush
+                    | Mutant::RejoinsBeforeApplying
+                    | Mutant::SnapshotReadsStaleRows
+                    | Mutant::BundledReadIgnoresDeps
+                    | Mutant::BundleIgnoresNewReplicas
+                    | Mutant::BundleWaitsWhole
+                    | Mutant::SplitIgnoresLinks
+                    | Mutant::SplitSkipsWait
+                    | Mutant::SplitKeyReadAgain
+                    | Mutant::SplitNotReplayed
+                    | Mutant::CopyRefersToOldRecord
+                    | Mutant::OutcomeNeverSplit
+                    | Mutant::BundleRecoveryWaits
+                    | Mutant::BundleTakesFastQuorum
+                    | Mutant::MemberMissesWrite
+                    | Mutant::FirstMemberWins
+                    | Mutant::MemberReadsExpired
+            )),
             has_programs: None,
             has_drivers: Some(self.checkers == ["T-RESEND"] || mutant == Mutant::FirstVotersUnconfirmed),
             has_extremes: Some(OF_EXTREMES.contains(&mutant) || self.checkers == ["T-SNAPSHOT"]),

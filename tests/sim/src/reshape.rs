@@ -46,8 +46,8 @@ pub(crate) struct Founding {
     pub(crate) schema: Arc<Schema>,
     /// The capacity of each journal, in records that garbage collection has not passed.
     pub(crate) journal_max: u64,
-    /// False in the runs that move data as cluster version 2 does.
-    pub(crate) allows_learners: bool,
+    /// False in the runs that hold the cluster version of the last release.
+    pub(crate) is_upgraded: bool,
     /// The percentage of the agents' disk jobs that fail during the faults.
     pub(crate) job_failure_percent: u32,
     /// It has only the number of the nodes, of which the first are the founders.
@@ -106,7 +106,7 @@ impl Founding {
             cluster: Arc::new(cluster),
             schema: Arc::new(schema),
             journal_max: u64::MAX,
-            allows_learners: true,
+            is_upgraded: true,
             job_failure_percent: 0,
             layout: Layout::Seven,
             sites,
@@ -138,7 +138,7 @@ impl Founding {
         let factor = [1, 2, 3, 3, 3, 5][rng.index(6)].min(count);
         Self {
             journal_max: [40, 150, 600, u64::MAX][rng.index(4)],
-            allows_learners: rng.percent(85) || has_regions,
+            is_upgraded: rng.percent(85) || has_regions,
             job_failure_percent: [0, 5, 30][rng.index(3)],
             ..if has_regions { Self::in_regions(regions::draw_count(seed)) } else { Self::new(count, factor) }
         }

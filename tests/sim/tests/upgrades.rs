@@ -27,7 +27,7 @@ struct Process {
 
 impl Process {
     fn start(index: usize, run: u64, stored: NodeMetadata, hold: Option<ClusterVersion>) -> Self {
-        let config = AdmissionConfig { node: id(index), run, run_start: 0, max_clock_skew: Micros(0) };
+        let config = AdmissionConfig { node: id(index), run, run_start: 0 };
         let mut machine = NodeAdmission::new(config, stored.clone());
         machine.hold(hold);
         Self { machine, run, journal: vec![stored], durable: 0 }
@@ -83,7 +83,7 @@ impl Upgrade {
             return frames.push_back(FrameStatus { versions: profile.versions, ..FrameStatus::default() });
         }
         let introduction = sender.stored().own.expect("it has a journal");
-        let candidate = Candidate { node: id(from), incarnation: sender.run, introduction, profile: Some(profile) };
+        let candidate = Candidate { node: id(from), incarnation: sender.run, introduction, profile };
         assert!(self.nodes[to].step(Input::Dialled(&candidate)), "seed {}: a member is refused", self.seed);
         self.links.insert((from, to), VecDeque::new());
     }

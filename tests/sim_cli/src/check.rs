@@ -1,8 +1,8 @@
 //! `accordd-sim check`: checks a history recorded by real clients for strict serializability.
 
 use super::say;
-use crate::OK;
 use crate::Error;
+use crate::OK;
 use sim::checker::{self, Anomaly, Observed, Read};
 use std::path::PathBuf;
 use workload::list_append::{History, Op, Outcome};

@@ -1,8 +1,8 @@
 //! Selects and parses simulation seeds.
 
 use super::choice::{Choice, GeneratorName, LayoutName, WORKERS_MAX, WorkName};
-use clap::ValueEnum;
 use crate::Error;
+use clap::ValueEnum;
 use std::path::Path;
 
 /// The default first seed: the wall clock in microseconds.

@@ -2,11 +2,9 @@
 
 from ..fixture import Recorder
 from ..release import RELEASED_VERSION
-from . import backups, backups_v4, changes, interfaces, programs, stored, stored_v5, stored_v6, unfinished
+from . import backups, backups_v4, changes, programs, stored, stored_v5, stored_v6, unfinished
 
 RECORDERS: list[Recorder] = [unfinished.transactions]
-if RELEASED_VERSION <= 5:
-    RECORDERS += [interfaces.interfaces]
 if RELEASED_VERSION == 1:
     RECORDERS += [stored.rows, stored.wide_rows]
 if RELEASED_VERSION >= 2:

@@ -5,7 +5,7 @@ from pathlib import Path
 from ..cluster import output
 from ..fixture import recording, save
 from ..interfaces import command_line, configuration_keys, exit_codes, install_configuration, runtime_names
-from ..release import COMMIT, OLD, RELEASED_VERSION
+from ..release import COMMIT, OLD
 
 
 def write_list(file: Path, names: set[str]) -> None:
@@ -18,7 +18,7 @@ def interfaces(folder: Path) -> None:
     write_list(folder / "configuration-keys.txt", configuration_keys(OLD))
     write_list(folder / "exit-codes.txt", exit_codes(OLD))
     # TLS and logins have metrics of their own.
-    with recording(is_secure=RELEASED_VERSION >= 2) as cluster:
+    with recording(is_secure=True) as cluster:
         (folder / "config").mkdir(exist_ok=True)
         for name in output("git", "ls-tree", "--name-only", "--full-tree", f"{COMMIT}:config").split():
             shipped = folder / "config" / name

@@ -2,7 +2,7 @@
 
 use super::CatchUpEnv;
 use super::survey::Gap;
-use crate::{CoordinatorConfig, version1};
+use crate::CoordinatorConfig;
 use protocol::message::{Recount, Recounted, Verb};
 use protocol::{Key, NodeId, NodeSet, Participants, Range, Scope, TxnId};
 use rustc_hash::FxHashSet;
@@ -62,13 +62,6 @@ impl Listing {
         let Some(index) = self.cursors.iter().position(|cursor| cursor.request == Some(request)) else { return };
         let cursor = Cursor { request: None, ..self.cursors.swap_remove(index) };
         let after = page.cut_to_page();
-        if version1::ignores_paging(&page, cursor.after.as_ref()) {
-            // The peer does not support paging, and its first page may have split a key. Start over at the next peer.
-            if let Some(&node) = self.gaps[cursor.gap].sources.iter().find(|node| **node > cursor.node) {
-                self.cursors.push(Cursor { node, after: None, ..cursor }.send(cx));
-            }
-            return;
-        }
         if cursor.node == cx.config.node {
             self.local.extend(page.applied);
         } else {

@@ -9,7 +9,7 @@ use crate::{Error, Mutant, ownership};
 use backup::ledger::Ledger;
 use backup::wire::{Changes, Hindrance, Refusal, Reply, Request};
 use backup::{Groups, Manifest, Segment, SegmentId, Span, Stage};
-use protocol::{ClusterVersion, Hlc, Micros, Timestamp, first_time_at};
+use protocol::{Hlc, Micros, Timestamp, first_time_at};
 
 /// How long the nodes may answer without anything new. They have a heartbeat every second.
 const STALL_MAX: Micros = Micros::from_secs(15);
@@ -87,9 +87,6 @@ impl<'a> Follower<'a> {
 
     fn request(&self) -> Request {
         let from = self.times.map(|(_, next)| next);
-        if self.capture.version.get() < ClusterVersion::V4 {
-            return Request::Changes { from, roles: self.roles };
-        }
         Request::ChangesOf { groups: self.groups.clone(), from, roles: self.roles }
     }
 
@@ -220,7 +217,7 @@ impl<'a> Follower<'a> {
         self.capture.claim(self.writer).await?;
         let ledger = self.capture.state.borrow().files.ledger.clone();
         let achieved = self.capture.state.borrow().achieved();
-        if self.capture.version.get() >= ClusterVersion::V4 && self.stored_ledger.as_ref() != Some(&ledger) {
+        if self.stored_ledger.as_ref() != Some(&ledger) {
             self.writer.put(Ledger::FILE, Manifest::seal(&ledger, self.writer.id)).await?;
             self.stored_ledger = Some(ledger);
         }

@@ -12,7 +12,7 @@ use crate::trust::Attested;
 use crate::{Archive, Error, Mutant, create};
 use backup::schedule::Due;
 use backup::{Span, Subject};
-use protocol::{ClusterVersion, Hlc, Micros};
+use protocol::{Hlc, Micros};
 use std::collections::BTreeSet;
 
 /// The interval between two listings of the files, in periods. A full backup replaces what a listing shows to be lost.
@@ -106,7 +106,7 @@ impl Fulls<'_> {
         if due != Due::ByAge && !self.has_failed_copy {
             env.log("the latest time cannot be restored whole, so a full backup follows");
         }
-        let tolerance = (self.capture.version.get() >= ClusterVersion::V4).then_some(tolerance);
+        let tolerance = Some(tolerance);
         let folder = self.next_folder();
         let inner = location.join(&folder);
         // Even an attempt that fails may have completed the backup, so only the files say what to do next.

@@ -30,7 +30,7 @@ use backup::{BackupId, Segment, SegmentId, Span};
 use cluster::identity::Identity;
 use follower::Follower;
 use futures_util::future::join3;
-use protocol::{ClusterVersion, Hlc, Micros, Size};
+use protocol::{Hlc, Micros, Size};
 use session::Session;
 use state::{Problems, State, Task};
 use std::cell::{Cell, RefCell};
@@ -75,7 +75,6 @@ struct Capture {
     options: Options,
     /// The cluster to capture. Its id and its members are learned from each connection.
     target: RefCell<Target>,
-    version: Cell<ClusterVersion>,
     /// That of the cluster of the last connection.
     identity: Cell<Option<Identity>>,
     /// Every connection must be to this cluster.
@@ -104,12 +103,6 @@ pub async fn stop(target: &Target) -> Result<(), Error> {
 /// `accordd backup retire`.
 pub async fn retire(target: &Target, id: BackupId) -> Result<(), Error> {
     let mut nodes = Nodes::connect(target).await?;
-    if nodes.version().await? < ClusterVersion::V5 {
-        return Err(Error::Failed(format!(
-            "the nodes tell continuous backups apart only at cluster version 5; {}",
-            ClusterVersion::HOW_TO_RAISE
-        )));
-    }
     let replies = nodes.ask_all(&Request::Retire(id)).await;
     if !nodes.has_all() {
         return Err(nodes.error("some nodes may still expect the backup; run the command again once they are up"));
@@ -143,7 +136,6 @@ pub async fn run(
         location: location.clone(),
         options,
         target: RefCell::new(target.clone()),
-        version: Cell::new(ClusterVersion::V2),
         identity: Cell::new(None),
         ownership: RefCell::default(),
         is_cluster_replaced: Cell::new(false),
@@ -228,11 +220,6 @@ impl Capture {
 
     async fn open(&self, id: BackupId, is_first: bool) -> Result<(Writer, Archive), Error> {
         let mut nodes = session::connect(self).await?;
-        if self.version.get() < ClusterVersion::V3 {
-            let why = "a continuous backup needs cluster version 3; finish the upgrade of all nodes first";
-            return Err(Error::Failed(why.to_owned()));
-        }
-        create::check_version(&self.location, self.version.get())?;
         if let Err(mistake @ Error::Config(_)) = Attested::fetch(&nodes).await {
             return Err(mistake);
         }
@@ -341,15 +328,12 @@ impl Capture {
         let mut session = Session::new(self);
         loop {
             let report = self.state.borrow().report(self.options, self.problems.lines());
-            if let Some(report) = report.filter(|_| self.version.get() >= ClusterVersion::V4) {
+            if let Some(report) = report {
                 let request = match self.ownership.borrow().owner {
                     Some(owner) => Request::ReportOf(owner.location, self.location.name(""), report),
                     None => Request::Report(report),
                 };
                 session.tell_all(&request).await;
-            }
-            if self.identity.get().is_none() {
-                session.refresh_version().await;
             }
             self.env.sleep(self.options.period.clamp(PAUSE_MIN, REPORT_PERIOD_MAX)).await;
         }

@@ -5,7 +5,7 @@ use crate::Error;
 use crate::nodes::Nodes;
 use crate::ownership;
 use backup::wire::{Reply, Request};
-use protocol::{ClusterVersion, Micros, NodeId};
+use protocol::{Micros, NodeId};
 
 /// After this many retry pauses, a task tries again to reach the nodes that it lacks.
 const PAUSES_PER_RECONNECT: u64 = 10;
@@ -14,8 +14,8 @@ const PAUSES_PER_RECONNECT: u64 = 10;
 pub(super) async fn connect(capture: &Capture) -> Result<Nodes, Error> {
     let target = capture.target.borrow().clone();
     let mut nodes = Nodes::connect_quietly(&target).await?;
-    let version = nodes.version().await?;
-    let identity = ownership::identity(&nodes, version).await?;
+    nodes.version().await?;
+    let identity = ownership::identity(&nodes).await?;
     let known = capture.ownership.borrow().clone();
     if known.excludes(&mut nodes, identity).await? {
         capture.is_cluster_replaced.set(true);
@@ -24,7 +24,6 @@ pub(super) async fn connect(capture: &Capture) -> Result<Nodes, Error> {
         return Err(ownership::foreign(&capture.location));
     }
     capture.identity.set(identity);
-    capture.version.set(version.max(capture.version.get()));
     let mut target = capture.target.borrow_mut();
     target.cluster_id = Some(nodes.cluster_id.clone());
     let mut contacts = nodes.addresses();
@@ -99,17 +98,6 @@ impl<'a> Session<'a> {
                 self.nodes = None;
             }
             self.connected_at = self.capture.env.now().mono;
-        }
-    }
-
-    /// Notices the end of an upgrade.
-    pub(super) async fn refresh_version(&mut self) {
-        let Ok(nodes) = self.nodes().await else { return };
-        match nodes.version().await {
-            // The next connection asks for the identity.
-            Ok(version) if version >= ClusterVersion::V5 => self.nodes = None,
-            Ok(version) => self.capture.version.set(version.max(self.capture.version.get())),
-            Err(_) => self.nodes = None,
         }
     }
 }

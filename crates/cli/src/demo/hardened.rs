@@ -97,7 +97,6 @@ async fn create(cluster: &LocalCluster) -> Result<ClientKey, Failure> {
         config: cluster.config(),
         secret: parse_admin_secret(keys.admin_secret.expose())?,
         tls: BTreeMap::new(),
-        accepts_unsigned: false,
     };
     let cluster = admin.config.cluster_id();
     let mut members = BTreeMap::new();

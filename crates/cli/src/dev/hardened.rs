@@ -90,7 +90,6 @@ fn prepare(file: &Path, key: PathBuf) -> Result<u16, Error> {
         let args = crate::hardened::Args {
             config: Some(file.to_owned()),
             admin_secret: None,
-            allow_unsigned: false,
             security: SecurityArgs::default(),
             confirm: Confirm { yes: true },
             action,

@@ -32,9 +32,6 @@ pub(crate) struct Args {
     /// The administrator's secret key; admin.secret beside `[security] admin_public_file` by default.
     #[arg(long, value_name = "FILE", global = true)]
     pub admin_secret: Option<PathBuf>,
-    /// Believe nodes of release 0.2.0, which do not sign their answers, also for a revocation or a move.
-    #[arg(long, global = true)]
-    pub allow_unsigned: bool,
     #[command(flatten)]
     pub security: SecurityArgs,
     #[command(flatten)]
@@ -116,14 +113,6 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// Whether a faked success would leave a party with access, or a replica without rows.
-    fn needs_signatures(&self) -> bool {
-        matches!(
-            self,
-            Self::Revoke { .. } | Self::Grant { read_only: true, .. } | Self::RevokeNode { .. } | Self::Move { .. }
-        )
-    }
-
     /// The node whose identity the change puts into the policy.
     fn entering_node(&self) -> Option<NodeId> {
         match self {
@@ -133,13 +122,6 @@ impl Action {
     }
 }
 
-/// What the members have attested to, as far as a change depends on it.
-#[derive(Clone, Copy)]
-struct Setting {
-    now: Micros,
-    allows_freezing: bool,
-}
-
 /// Runs a sub-command.
 ///
 /// # Errors
@@ -147,8 +129,7 @@ struct Setting {
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let config =
         Config::read(args.config.as_deref().ok_or_else(|| Error::Config("hardened needs --config FILE".into()))?)?;
-    let (mut admin, secret_file) = administrator_of(&config, args.admin_secret.clone(), &args.security)?;
-    admin.accepts_unsigned = args.allow_unsigned || !args.action.needs_signatures();
+    let (admin, secret_file) = administrator_of(&config, args.admin_secret.clone(), &args.security)?;
     let _lock = lock(&secret_file).map_err(failed(&secret_file))?;
     super::runtime()?.block_on(administer(&admin, &secret_file.with_extension("policy"), args)).map(|()| OK)
 }
@@ -185,7 +166,7 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
             warn_of_replaced_keys(&current);
             return Ok(());
         }
-        Action::Publish if has_expired && survey.allows_freezing() => {
+        Action::Publish if has_expired => {
             for name in show::ended_by_time(&*newest.ok_or_else(none)?, now) {
                 eprintln!("revoking the write access of client {name} that has ended by time");
             }
@@ -203,20 +184,12 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
         }
         _ => {
             let mut draft = current.draft()?;
-            let setting = Setting { now, allows_freezing: survey.allows_freezing() };
             let entering = action.entering_node().map(|node| current.member(node)).transpose()?;
             if let Action::Move { to: Some(node), .. } = action {
                 check_linked(admin, &current, NodeId(*node))?;
             }
-            let key_file = change(admin, &mut draft, action, setting, entering).map_err(Error::Config)?;
+            let key_file = change(admin, &mut draft, action, now, entering).map_err(Error::Config)?;
             let policy = draft.sign(&admin.secret).map_err(Error::Config)?;
-            if policy.needs_version_3() && !survey.allows_version_3() {
-                return Err(Error::Config(
-                    "a serial table, and a non-frozen collection or user type in a hardened table, needs cluster \
-                     version 3; start or upgrade all nodes first"
-                        .into(),
-                ));
-            }
             if let Some(losses) = newest.and_then(|before| losses::between(&before, &policy)) {
                 args.confirm.ask(&losses)?;
             }
@@ -235,9 +208,7 @@ async fn administer(admin: &Administrator<'_>, saved_file: &Path, args: &Args) -
         ends_move: matches!(action, Action::Move { .. }),
         ..admin.plan()?
     };
-    if survey.allows_freezing() {
-        warn_of_expired(&policy, now);
-    }
+    warn_of_expired(&policy, now);
     let was_frozen = policy.has_frozen();
     let ends_revocations = plan.ends_revocations;
     if was_frozen && ends_revocations {
@@ -311,16 +282,10 @@ pub(super) fn warn_of_replaced_keys(current: &Current<'_>) {
 pub(super) fn perform(command: Command, saved_file: &Path, now: Micros) -> Result<(), Error> {
     match command {
         Command::Save(policy) => save_policy(saved_file, &policy)?,
-        Command::Published { policy, lacking, holders, unsigned } => {
+        Command::Published { policy, lacking, holders } => {
             say(&format!("policy epoch {} is on {holders} of {} nodes\n", policy.epoch(), holders + lacking.len()));
             for (node, why) in lacking {
                 eprintln!("warning: node {}: {why}; it gets the policy from its peers", node.0);
-            }
-            for node in unsigned.iter() {
-                eprintln!(
-                    "warning: node {} has not signed its answer; unless it runs 0.2.0, the answer is forged",
-                    node.0
-                );
             }
             for name in show::without_quorum(&policy, now) {
                 eprintln!("warning: too many nodes are revoked or expired; {name} is unavailable");
@@ -332,32 +297,14 @@ pub(super) fn perform(command: Command, saved_file: &Path, now: Micros) -> Resul
     Ok(())
 }
 
-/// Freezes the client's write access if the nodes can. Otherwise it ends by time.
-fn freeze(
-    admin: &Administrator<'_>,
-    draft: &mut Draft,
-    (name, scope): (&str, Option<&str>),
-    setting: Setting,
-) -> Result<(), String> {
-    if setting.allows_freezing {
-        return draft.freeze(name, scope, &admin.secret);
-    }
-    eprintln!(
-        "warning: before cluster version 3, a revoked client can still add backdated writes with the help of a lying node; \
-         repeat this command after the upgrade"
-    );
-    Ok(())
-}
-
 /// Changes the draft. `entering` is the entry of [`Action::entering_node`]. Returns the key file of a new client.
 fn change(
     admin: &Administrator<'_>,
     draft: &mut Draft,
     action: &Action,
-    setting: Setting,
+    now: Micros,
     entering: Option<Member>,
 ) -> Result<Option<NewFile>, String> {
-    let now = setting.now;
     let period = |term: &Term| (now, now + Micros::from_secs(term.days * 86_400));
     match action {
         Action::Ddl { statements } => {
@@ -375,12 +322,12 @@ fn change(
         }
         Action::Grant { name, scope, read_only, term } => {
             if *read_only {
-                freeze(admin, draft, (name, Some(scope)), setting)?;
+                draft.freeze(name, Some(scope), &admin.secret)?;
             }
             draft.grant(name, scope, !read_only, period(term))?;
         }
         Action::Revoke { name, scope } => {
-            freeze(admin, draft, (name, scope.as_deref()), setting)?;
+            draft.freeze(name, scope.as_deref(), &admin.secret)?;
             draft.revoke(name, scope.as_deref(), now)?;
         }
         Action::RevokeNode { node } => {

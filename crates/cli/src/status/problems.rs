@@ -1,8 +1,7 @@
 //! Merges the nodes' verdicts into one list, in which each problem appears once.
 
-use super::query::{Metrics, NodeStatus};
-use node::verdict::{Condition, Facts, Level, Verdict};
-use protocol::{Micros, NodeId};
+use super::query::NodeStatus;
+use node::verdict::{Condition, Level};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -20,25 +19,6 @@ impl Problem {
     pub(super) fn is(&self, condition: Condition) -> bool {
         self.condition == condition.name()
     }
-}
-
-/// A released node has no `accord.health`, so this command judges the facts that its metrics give.
-pub(super) fn of_released_node(id: u32, figures: &Metrics) -> Vec<Problem> {
-    let unsigned = |value: i64| u64::try_from(value).unwrap_or(0);
-    let facts = Facts {
-        node: NodeId(id),
-        journal_bytes: unsigned(figures.journal_bytes),
-        journal_max_bytes: unsigned(figures.journal_max_bytes),
-        oldest_blocked: Micros(unsigned(figures.oldest_blocked_us)),
-        ..Facts::default()
-    };
-    let problems = Verdict::of(&facts).problems.into_iter().map(|problem| Problem {
-        condition: problem.condition.name().to_owned(),
-        level: problem.condition.level().name().to_owned(),
-        node: problem.node.map(|node| node.0),
-        detail: problem.detail,
-    });
-    problems.collect()
 }
 
 /// One line for each problem that the report does not already show in another form.

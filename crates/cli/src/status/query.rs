@@ -1,7 +1,7 @@
 //! Reads one node's status over CQL, from `system.local` and the `accord` keyspace.
 
 use super::capture::Capture;
-use super::problems::{self, Problem};
+use super::problems::Problem;
 use super::sites::{self, Dependence};
 use super::vitals::Vitals;
 use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
@@ -34,9 +34,6 @@ pub(super) enum Link {
 
 /// The name, labels and value of a row of `accord.metrics`.
 pub(super) type Sample = (String, String, i64);
-
-/// What every release that lacks `accordd_build_info` in `accord.metrics` calls itself.
-const VERSION_WITHOUT_BUILD_INFO: &str = "0.1.0";
 
 /// The words with which every release refuses a login while no quorum confirms its roles.
 const ROLES_UNCONFIRMED: &str = "cannot confirm that its roles are current";
@@ -287,7 +284,7 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
     let figures = metrics_of(&samples);
     let problems = match samples.iter().any(|(name, ..)| name == "accordd_problems") {
         true => read_problems(&connection, *id, &samples).await?,
-        false => problems::of_released_node(*id, &figures),
+        false => Vec::new(),
     };
     let mode_changes = match samples.iter().any(|(name, _, count)| name == "accordd_mode_changes" && *count > 0) {
         // A role that was granted each table by name lacks this one.
@@ -331,7 +328,7 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         data_centre: word(&row, 3)?,
         has_cluster_time: samples
             .iter()
-            .any(|(name, _, version)| name == "accordd_cluster_version" && *version >= ClusterVersion::V3 as i64),
+            .any(|(name, _, version)| name == "accordd_cluster_version" && *version >= ClusterVersion::FLOOR as i64),
         peers: peers(&rows(&connection, PEERS).await?)?,
         members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(),
         factors: rows(&connection, KEYSPACES)
@@ -472,9 +469,7 @@ fn samples(rows: &Rows) -> Result<Vec<Sample>, String> {
 
 /// `None` if the node is stopping, and so has no metrics, or if its label is not a version.
 fn version_of(samples: &[Sample]) -> Option<String> {
-    let Some((_, labels, _)) = samples.iter().find(|(name, ..)| name == "accordd_build_info") else {
-        return (!samples.is_empty()).then(|| VERSION_WITHOUT_BUILD_INFO.to_owned());
-    };
+    let (_, labels, _) = samples.iter().find(|(name, ..)| name == "accordd_build_info")?;
     let (version, _) = labels.split_once("version=\"")?.1.split_once('"')?;
     // A lying node must not write control characters to the operator's terminal.
     let is_version = version.chars().all(|letter| letter.is_ascii_alphanumeric() || ".+-".contains(letter));
@@ -549,7 +544,7 @@ mod tests {
         let version = |name: &str, labels: &str| version_of(&[(name.to_owned(), labels.to_owned(), 1)]);
         assert_eq!(version("accordd_build_info", "version=\"0.4.0-rc.1\"").as_deref(), Some("0.4.0-rc.1"));
         assert_eq!(version("accordd_build_info", "version=\"\x1b[2J\""), None);
-        assert_eq!(version("accordd_ready", "").as_deref(), Some("0.1.0"));
+        assert_eq!(version("accordd_ready", ""), None);
         assert_eq!(version_of(&[]), None);
     }
 

@@ -110,9 +110,7 @@ impl Members {
         while survey.check_current().is_err()
             && let Some(Ok((node, reply))) = asked.join_next().await
         {
-            if let Some(further) = survey.on_reply(node, reply.as_deref().map_err(ToString::to_string)) {
-                asked.spawn(ask(node, further));
-            }
+            survey.on_reply(node, reply.as_deref().map_err(ToString::to_string));
         }
     }
 

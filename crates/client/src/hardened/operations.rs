@@ -194,7 +194,6 @@ impl Live {
 
     /// Refuses what the replicas would refuse.
     pub(super) async fn admit(&self, key: &Key, change: PartitionChange) -> Result<Unsigned, Error> {
-        self.client.confirm_version_for(&change).await;
         let check = || self.client.verifier().check_write(self.client.now(), key, &change);
         if check().is_err() {
             Box::pin(self.client.refresh()).await;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cql_txn::ast::{Mutation, Statement, StatementKind, TableName};
-use cql_txn::by_timestamp::PartitionChange;
 use hardened_client::{Survey, Trust};
 use quorum_protocol::hardened::Policy;
 use tokio::time::Instant;
@@ -30,13 +29,11 @@ pub(super) struct Surveyed {
     /// When it began if it has succeeded, and otherwise when it ended.
     at: Option<Instant>,
     outcome: Result<(), String>,
-    /// Whether the members have ever shown that none of them is too old to sign.
-    has_version_3: bool,
 }
 
 impl Default for Surveyed {
     fn default() -> Self {
-        Self { at: None, outcome: Ok(()), has_version_3: false }
+        Self { at: None, outcome: Ok(()) }
     }
 }
 
@@ -125,19 +122,6 @@ impl Hardened {
         }
     }
 
-    /// Asks the members for the cluster version, if `change` needs one that they have not confirmed.
-    pub(super) async fn confirm_version_for(&self, change: &PartitionChange) {
-        if !self.verifier().lacks_version_for(change) {
-            return;
-        }
-        // Concurrent callers share the outcome of a survey that succeeds.
-        let _surveying = self.inner.surveyed.lock().await;
-        if self.verifier().lacks_version_for(change) {
-            // An unsigned answer would end the survey early. If it fails, the verifier refuses the change.
-            let _ = Box::pin(self.survey(&mut true)).await;
-        }
-    }
-
     /// Concurrent callers share one survey.
     pub(super) async fn survey_if_older(&self, age: Duration) -> Result<(), String> {
         let asked = Instant::now();
@@ -148,25 +132,22 @@ impl Hardened {
         };
         if !is_recent {
             let began = Instant::now();
-            last.outcome = Box::pin(self.survey(&mut last.has_version_3)).await;
+            last.outcome = Box::pin(self.survey()).await;
             last.at = Some(if last.outcome.is_ok() { began } else { Instant::now() });
         }
         last.outcome.clone()
     }
 
-    async fn survey(&self, has_version_3: &mut bool) -> Result<(), String> {
+    async fn survey(&self) -> Result<(), String> {
         let key = &self.inner.key;
         let mut outcome = Ok(());
         for _ in 0..SURVEYS_MAX {
-            let trust =
-                Trust { cluster: key.cluster, admin: key.admin, accepts_unsigned: !*has_version_3, mutant: None };
+            let trust = Trust { cluster: key.cluster, admin: key.admin, mutant: None };
             let known = self.policy();
             let nonce = self.inner.random.next().map_err(|error| error.to_string())?;
             let mut survey = Survey::after(trust, nonce, Arc::clone(&known));
             let asked = self.local_now();
             self.inner.members.survey(&mut survey, &known).await;
-            *has_version_3 |= survey.has_version_3();
-            self.verifier().on_survey(&survey);
             if let Some(newest) = survey.newest() {
                 self.verifier().update(Arc::clone(newest));
             }

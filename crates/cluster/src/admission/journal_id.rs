@@ -3,35 +3,26 @@
 //! The id derives from the rebuild's bound, which comes from the peers and rises from one rebuild to the next. A rebuild
 //! must be admitted before it can ask for the bound, so it first presents a provisional id. A peer ignores that value, as
 //! a running rebuild is newer than any journal, and records the lowest id that shuts out the journal that it knew.
-//!
-//! A peer of an earlier release records the provisional id, and refuses it unless it is above the previous one and near
-//! the peer's clock. The provisional id is therefore a time. A wrong clock can get it refused, and has no other effect.
 
 use super::LEAD_MAX;
 use protocol::handshake::{Candidate, Introduction};
-use protocol::{ClusterVersion, Hlc, Micros};
+use protocol::{Hlc, Micros};
 
 /// The id that a rebuild presents if it starts at wall-clock time `wall`.
 pub fn provisional_journal_id(wall: Micros, max_clock_skew: Micros) -> Hlc {
     Hlc((wall + max_clock_skew + LEAD_MAX).0)
 }
 
-/// The id of the journal of a rebuild whose timestamps end at `reserved`. For a peer of an earlier release, the bound is
-/// more than the maximum skew ahead of that peer's clock, so this id is above the provisional one that it has accepted.
+/// The id of the journal of a rebuild whose timestamps end at `reserved`. It has the margin that the ids of all
+/// stored journals have, so that it is above them.
 pub fn rebuilt_journal_id(reserved: Hlc, max_clock_skew: Micros) -> Hlc {
     provisional_journal_id(Micros(reserved.0), max_clock_skew)
-}
-
-/// The highest provisional id that is plausible at `wall`. Both nodes' clocks may be off by the maximum skew.
-pub(super) fn highest_accepted(wall: Micros, max_clock_skew: Micros) -> Hlc {
-    provisional_journal_id(wall + max_clock_skew, max_clock_skew)
 }
 
 /// Whether `candidate` is a running rebuild that will replace its id. A node that starts from a rebuilt journal
 /// presents that journal's clock reservation.
 pub(super) fn is_provisional(candidate: &Candidate) -> bool {
-    let supported = candidate.profile.as_ref().map_or(0, |profile| profile.versions.supported);
-    candidate.introduction.is_rebuilt && candidate.introduction.clock == 0 && supported >= ClusterVersion::V3 as u8
+    candidate.introduction.is_rebuilt && candidate.introduction.clock == 0
 }
 
 /// The identity that a peer records for a running rebuild in place of `known`.

@@ -13,7 +13,6 @@
 
 use super::metadata::{NodeMetadata, reconcile, witnesses};
 use super::{history, journal_id, placement};
-use crate::JournalSpace;
 use protocol::handshake::{Candidate, FrameStatus, Introduction, LinkState, Profile, Refusal, RefusalKind, Versions};
 use protocol::{ClusterVersion, Epoch, Hlc, Micros, NodeId, NodeSet, Now, Token, invariant};
 use std::collections::BTreeMap;
@@ -54,8 +53,6 @@ pub struct AdmissionConfig {
     pub run: u64,
     /// The end of the journal when this run started.
     pub run_start: u64,
-    /// How far any node's wall clock may be off.
-    pub max_clock_skew: Micros,
 }
 
 /// An input that may change the [`NodeMetadata`].
@@ -123,9 +120,7 @@ impl NodeAdmission {
     pub fn new(mut config: AdmissionConfig, mut metadata: NodeMetadata) -> Self {
         // The id 0 marks a run that has not voted.
         config.run = config.run.max(1);
-        if metadata.required >= ClusterVersion::V2 {
-            history::start_run(&mut metadata.runs, config.run_start);
-        }
+        history::start_run(&mut metadata.runs, config.run_start);
         Self {
             config,
             members: metadata.ring.iter().map(|(node, _)| *node).collect(),
@@ -158,15 +153,10 @@ impl NodeAdmission {
         let mut verdict = Ok(());
         match input {
             Input::Poll => {}
-            Input::Dialled(candidate) => {
-                if let Err(refusal) = self.check_rebuild_time(candidate, now.wall) {
-                    return Output { verdict: Err(refusal), write: None };
-                }
-                verdict = self.admit(candidate, now.mono);
-            }
+            Input::Dialled(candidate) => verdict = self.admit(candidate, now.mono),
             Input::Verdicts { links, waited } => self.join(links, waited),
             Input::Adopted(epoch, members) => self.adopt(epoch, members),
-            Input::Steered => self.metadata.is_steered |= self.metadata.active >= ClusterVersion::V3,
+            Input::Steered => self.metadata.is_steered = true,
             Input::Rebuilding(Hlc(journal)) => {
                 self.metadata.own = Some(Introduction { journal, is_admitted: true, is_rebuilt: true, clock: 0 });
             }
@@ -211,14 +201,9 @@ impl NodeAdmission {
         self.metadata.begins_at = position;
     }
 
-    /// Whether the host may append [`NodeMetadata::watermarks_only`]. Older builds refuse that record.
-    pub fn may_write_watermarks(&self, space: JournalSpace) -> bool {
-        self.metadata.required >= ClusterVersion::V2 && space == JournalSpace::Ample
-    }
-
     /// The required cluster version that a crash cannot take back.
     fn durable_required(&self, durable: u64) -> ClusterVersion {
-        if durable >= self.required_written_at { self.metadata.required } else { ClusterVersion::V1 }
+        if durable >= self.required_written_at { self.metadata.required } else { ClusterVersion::FLOOR }
     }
 
     /// Whether this node may vote.
@@ -229,10 +214,6 @@ impl NodeAdmission {
     /// Whether this node's journal has never been admitted to the cluster, and so holds no votes.
     pub fn is_new(&self) -> bool {
         !self.metadata.own.is_some_and(|own| own.is_admitted)
-    }
-
-    fn is_founding(&self) -> bool {
-        self.is_new() && self.peers.values().all(|peer| peer.versions.supported >= ClusterVersion::V2 as u8)
     }
 
     /// The id of this run, once it is in the metadata.
@@ -246,7 +227,7 @@ impl NodeAdmission {
             supported: self.supported() as u8,
             required: self.durable_required(durable) as u8,
             active: self.metadata.active as u8,
-            is_founding: self.is_founding(),
+            is_founding: self.is_new(),
             is_hardened_only: false,
         };
         let mut ring = Vec::new();
@@ -256,25 +237,11 @@ impl NodeAdmission {
         Profile { versions, ring, runs: self.metadata.runs.clone() }
     }
 
-    /// An earlier release keeps the id that its rebuild takes from the clock, so a fast one would block the next rebuild.
-    fn check_rebuild_time(&self, candidate: &Candidate, wall: Micros) -> Result<(), Refusal> {
-        let Introduction { journal, is_rebuilt, clock, .. } = candidate.introduction;
-        let is_earlier_release = is_rebuilt && clock == 0 && !journal_id::is_provisional(candidate);
-        if is_earlier_release && journal > journal_id::highest_accepted(wall, self.config.max_clock_skew).0 {
-            let node = candidate.node.0;
-            let reason = format!("node {node} was rebuilt while its clock was far ahead; correct the clock first");
-            return Err(Refusal { kind: RefusalKind::Journal, reason });
-        }
-        Ok(())
-    }
-
     /// Admits or refuses a peer that dialled this node. A refusal changes nothing.
     fn admit(&mut self, candidate: &Candidate, now: Micros) -> Result<(), Refusal> {
         let Candidate { node, incarnation, .. } = *candidate;
-        if let Some(profile) = &candidate.profile {
-            self.check_build(node, profile.versions)?;
-            self.check_placement(node, profile)?;
-        }
+        self.check_build(node, candidate.profile.versions)?;
+        self.check_placement(node, &candidate.profile)?;
         if self.peers.get(&node).is_some_and(|peer| peer.incarnation != incarnation && peer.is_sending(now)) {
             let reason = format!("another process is already running as node {}", node.0);
             return Err(Refusal { kind: RefusalKind::Duplicate, reason });
@@ -285,13 +252,12 @@ impl NodeAdmission {
             // The watermark is a position in the replaced journal.
             self.metadata.watermarks.remove(&node);
         }
-        let versions = candidate.profile.as_ref().map(|profile| profile.versions).unwrap_or_default();
+        let versions = candidate.profile.versions;
         let latest_txn = self.peers.get(&node).map_or(Hlc(0), |peer| peer.latest_txn);
         self.peers.insert(node, Peer { incarnation, versions, heard_at: Some(now), latest_txn });
         Ok(())
     }
 
-    /// The transport refuses the builds of cluster version 1, which send no profile.
     fn check_build(&self, node: NodeId, versions: Versions) -> Result<(), Refusal> {
         let active = self.metadata.active as u8;
         if versions.supported >= active {
@@ -328,9 +294,9 @@ impl NodeAdmission {
         if let Some(known) = known.filter(|known| known.journal == introduction.journal)
             && let Some(watermark) = self.metadata.watermarks.get(&node)
         {
-            let runs = profile.as_ref().map_or(&[][..], |profile| &profile.runs);
             let is_admitted = known.is_admitted || introduction.is_admitted;
-            return (!history::lacks(runs, *watermark)).then_some(Introduction { is_admitted, ..introduction });
+            return (!history::lacks(&profile.runs, *watermark))
+                .then_some(Introduction { is_admitted, ..introduction });
         }
         // Without a watermark, compare clocks: a journal reserves every timestamp before its node uses it.
         let previous = self.peers.get(&node).filter(|peer| peer.incarnation != incarnation);
@@ -375,10 +341,9 @@ impl NodeAdmission {
         }
     }
 
-    /// Whether `node` has sent a frame recently. A version 1 build sends no heartbeats and counts while connected.
+    /// Whether `node` has sent a frame recently.
     pub fn is_responsive(&self, node: NodeId, now: Micros) -> bool {
-        let responds = |peer: &Peer| peer.is_sending(now) || (peer.versions.supported == 1 && peer.heard_at.is_some());
-        node == self.config.node || self.peers.get(&node).is_some_and(responds)
+        node == self.config.node || self.peers.get(&node).is_some_and(|peer| peer.is_sending(now))
     }
 
     /// Lets this node vote once every reachable peer has had time to refuse it. `links` has one entry per peer,
@@ -398,7 +363,7 @@ impl NodeAdmission {
         if self.is_new() && admitted_by.len() < witnesses(links.len()) {
             return;
         }
-        let is_new_cluster = self.is_founding() && admitted_by.iter().all(|peer| peer.is_founding);
+        let is_new_cluster = self.is_new() && admitted_by.iter().all(|peer| peer.is_founding);
         if is_new_cluster || links.is_empty() {
             let known = admitted_by.iter().copied().chain(self.peers.values().map(|peer| peer.versions));
             self.activate(known.map(|peer| peer.supported).fold(self.supported() as u8, u8::min));
@@ -415,7 +380,7 @@ impl NodeAdmission {
         (witnesses(links.len()), links.iter().filter(|link| link.admitted_by.is_some()).count())
     }
 
-    /// Raises the cluster version if possible, and records this run once the journal may hold version 2 records.
+    /// Raises the cluster version if possible, and records this run once it may vote.
     /// `required` is the durable value of `metadata.required`.
     fn advance(&mut self, required: ClusterVersion) {
         let mut all_support = self.supported() as u8;
@@ -427,7 +392,7 @@ impl NodeAdmission {
         }
         self.metadata.required = self.metadata.required.max(ClusterVersion::at_most(all_support));
         self.activate(self.peers.values().map(|peer| peer.versions.active).fold(all_require, u8::max));
-        if self.has_joined && self.metadata.required >= ClusterVersion::V2 && self.recorded_run().is_none() {
+        if self.has_joined && self.recorded_run().is_none() {
             history::start_run(&mut self.metadata.runs, self.config.run_start);
             if let Some(last) = self.metadata.runs.last_mut() {
                 last.run = self.config.run;
@@ -436,7 +401,7 @@ impl NodeAdmission {
         }
     }
 
-    /// What `peer` has reported in this run. A peer that has not dialled may run the oldest build.
+    /// What `peer` has reported in this run. A peer that has not dialled may run the last release.
     fn versions_of(&self, peer: NodeId) -> Versions {
         if let Some(&supported) = self.hardened_only.get(&peer) {
             // It writes no journal of votes, so it has nothing to persist.
@@ -445,13 +410,10 @@ impl NodeAdmission {
         self.peers.get(&peer).map(|peer| peer.versions).unwrap_or_default()
     }
 
-    /// Records the epoch of the cluster's metadata. A cluster stores any only from version 2 on.
+    /// Records the epoch of the cluster's metadata.
     fn adopt(&mut self, Epoch(epoch): Epoch, members: &NodeSet) {
         self.metadata.epoch = epoch;
         self.members.clone_from(members);
-        if epoch > 1 {
-            self.activate(ClusterVersion::V2 as u8);
-        }
     }
 
     /// Raises the active version to `number`, unless it is already higher.

@@ -1,7 +1,6 @@
 use super::machine::{DUPLICATE_RETRY, SILENCE_MAX, VERDICT_WAIT};
 use super::*;
-use crate::JournalSpace;
-use protocol::ClusterVersion::{self, V1, V2, V3};
+use protocol::ClusterVersion;
 use protocol::handshake::{
     Candidate, FrameStatus, Introduction, LinkState, Refusal, RefusalKind, RunPosition, Versions,
 };
@@ -9,17 +8,18 @@ use protocol::{Epoch, Hlc, NodeId, NodeSet, Now, Token};
 use std::time::Duration;
 
 const LATEST: ClusterVersion = ClusterVersion::LATEST;
+const FLOOR: ClusterVersion = ClusterVersion::FLOOR;
 const START: Micros = Micros(0);
 const SKEW: Micros = Micros::from_secs(1);
 
 /// The position at which every append ends.
 const END: u64 = 10;
 
-/// Node `id` of `count`, at cluster version 1.
+/// Node `id` of `count`, at the floor.
 fn node(id: u32, count: u32, has_voted: bool) -> NodeAdmission {
     let ring = (1..=count).map(|id| (NodeId(id), Token(id.into()))).collect();
     let own = Some(Introduction { journal: id.into(), is_admitted: has_voted, ..Introduction::default() });
-    let config = AdmissionConfig { node: NodeId(id), run: 1, run_start: 0, max_clock_skew: SKEW };
+    let config = AdmissionConfig { node: NodeId(id), run: 1, run_start: 0 };
     NodeAdmission::new(config, NodeMetadata { ring, own, ..NodeMetadata::default() })
 }
 
@@ -50,19 +50,15 @@ fn candidate(node: &NodeAdmission) -> Candidate {
         node: node.config.node,
         incarnation: node.config.run,
         introduction: node.metadata.own.unwrap(),
-        profile: Some(node.profile(END)),
+        profile: node.profile(END),
     }
 }
 
+/// `node` as the last release presents itself.
 fn old_build(node: &NodeAdmission) -> Candidate {
-    Candidate { profile: None, ..candidate(node) }
-}
-
-/// `node` as a build of cluster version 2 presents itself.
-fn version_2_build(node: &NodeAdmission) -> Candidate {
-    let mut profile = node.profile(END);
-    profile.versions = Versions { supported: 2, required: 2, active: 2, ..profile.versions };
-    Candidate { profile: Some(profile), ..candidate(node) }
+    let mut candidate = candidate(node);
+    candidate.profile.versions = Versions::default();
+    candidate
 }
 
 fn members(ids: &[u32]) -> NodeSet {
@@ -92,14 +88,14 @@ fn the_version_rises_only_when_no_node_can_be_rolled_back() {
         step(&mut one, START, durable, Input::Dialled(&candidate)).unwrap();
         (one.metadata.required, one.metadata.active)
     };
-    assert_eq!(after(candidate(&two), 0), (V1, V1), "node 3 is down");
-    assert_eq!(after(old_build(&three), 0), (V1, V1));
-    assert_eq!(after(candidate(&three), 0), (LATEST, V1));
+    assert_eq!(after(candidate(&two), 0), (FLOOR, FLOOR), "node 3 is down");
+    assert_eq!(after(old_build(&three), 0), (FLOOR, FLOOR));
+    assert_eq!(after(candidate(&three), 0), (LATEST, FLOOR));
     two.metadata.required = LATEST;
-    assert_eq!(after(candidate(&two), END), (LATEST, V1), "node 3 can still be rolled back");
-    assert_eq!(after(old_build(&three), END), (LATEST, V1));
+    assert_eq!(after(candidate(&two), END), (LATEST, FLOOR), "node 3 can still be rolled back");
+    assert_eq!(after(old_build(&three), END), (LATEST, FLOOR));
     three.metadata.required = LATEST;
-    assert_eq!(after(candidate(&three), 0), (LATEST, V1), "the local record is not durable yet");
+    assert_eq!(after(candidate(&three), 0), (LATEST, FLOOR), "the local record is not durable yet");
     assert_eq!(after(candidate(&three), END), (LATEST, LATEST));
 
     admit(&mut two, &candidate(&restart(&one, 10)));
@@ -107,31 +103,31 @@ fn the_version_rises_only_when_no_node_can_be_rolled_back() {
 }
 
 #[test]
-fn version_3_waits_for_every_current_member_and_no_former_one() {
+fn the_version_waits_for_every_current_member_and_no_former_one() {
     let [mut one, mut two, three] = [1, 2, 3].map(|id| node(id, 3, true));
-    two.metadata.required = V3;
+    two.metadata.required = LATEST;
     admit(&mut one, &candidate(&two));
-    admit(&mut one, &version_2_build(&three));
-    assert_eq!((one.metadata.required, one.metadata.active), (V2, V2));
+    admit(&mut one, &old_build(&three));
+    assert_eq!((one.metadata.required, one.metadata.active), (FLOOR, FLOOR));
     step(&mut one, START, END, Input::Adopted(Epoch(2), &members(&[1, 2, 4]))).unwrap();
-    assert_eq!((one.metadata.required, one.metadata.active), (V2, V2), "node 4 has not dialled");
-    for (supported, active) in [(2, V2), (3, V3)] {
+    assert_eq!((one.metadata.required, one.metadata.active), (FLOOR, FLOOR), "node 4 has not dialled");
+    for (supported, active) in [(FLOOR as u8, FLOOR), (LATEST as u8, LATEST)] {
         one.set_hardened_only(NodeId(4), Some(supported));
         for _ in 0..2 {
             step(&mut one, START, END, Input::Poll).unwrap();
         }
         assert_eq!(one.metadata.active, active);
     }
-    let refusal = step(&mut one, START, END, Input::Dialled(&version_2_build(&three)));
+    let refusal = step(&mut one, START, END, Input::Dialled(&old_build(&three)));
     assert_eq!(refusal, Err(RefusalKind::Unavailable));
 }
 
 #[test]
 fn a_cluster_that_is_founded_with_an_older_build_starts_at_its_version() {
     let mut one = node(1, 2, false);
-    let versions = Versions { supported: 2, is_founding: true, ..Versions::default() };
+    let versions = Versions { is_founding: true, ..Versions::default() };
     join(&mut one, &[LinkState { admitted_by: Some(versions), ..down() }], START);
-    assert_eq!((one.metadata.required, one.metadata.active), (V2, V2));
+    assert_eq!((one.metadata.required, one.metadata.active), (FLOOR, FLOOR));
 }
 
 #[test]
@@ -145,10 +141,7 @@ fn only_a_new_cluster_starts_at_the_latest_version() {
     assert_eq!(joined(&[]), Some(LATEST));
     assert_eq!(joined(&[new(), new(), down()]), Some(LATEST));
     assert_eq!(joined(&[new(), down(), down()]), None);
-    assert_eq!(joined(&[new(), admitted_by(&node(3, 4, true)), down()]), Some(V1));
-    let mut three = node(3, 4, false);
-    admit(&mut three, &old_build(&node(4, 4, false)));
-    assert_eq!(joined(&[new(), admitted_by(&three), down()]), Some(V1), "node 3 has seen an older build");
+    assert_eq!(joined(&[new(), admitted_by(&node(3, 4, true)), down()]), Some(FLOOR));
 }
 
 #[test]
@@ -211,12 +204,12 @@ fn a_watermark_survives_a_restart_and_is_dropped_after_a_rebuild() {
 }
 
 #[test]
-fn a_silent_peer_is_unresponsive_unless_its_build_has_no_heartbeats() {
+fn a_silent_peer_is_unresponsive() {
     let [mut one, two, three] = [1, 2, 3].map(|id| node(id, 3, true));
     admit(&mut one, &candidate(&two));
     admit(&mut one, &old_build(&three));
     let responsive = |now| [1, 2, 3].map(|id| one.is_responsive(NodeId(id), now));
-    assert_eq!((responsive(START), responsive(SILENCE_MAX)), ([true; 3], [true, false, true]));
+    assert_eq!((responsive(START), responsive(SILENCE_MAX)), ([true; 3], [true, false, false]));
 }
 
 #[test]
@@ -232,11 +225,9 @@ fn an_admission_waits_for_the_record_of_the_peers_journal() {
 
 #[test]
 fn peers_learn_of_a_required_version_only_once_it_is_durable() {
-    let mut one = node(1, 3, true);
-    assert!(!one.may_write_watermarks(JournalSpace::Ample));
-    step(&mut one, START, 0, Input::Adopted(Epoch(2), &members(&[1, 2, 3]))).unwrap();
-    assert_eq!([END - 1, END].map(|durable| one.profile(durable).versions.required), [1, 2]);
-    assert!(one.may_write_watermarks(JournalSpace::Ample) && !one.may_write_watermarks(JournalSpace::Scarce));
+    let mut one = node(1, 2, true);
+    step(&mut one, START, 0, Input::Dialled(&candidate(&node(2, 2, true)))).unwrap();
+    assert_eq!([END - 1, END].map(|durable| one.profile(durable).versions.required), [FLOOR as u8, LATEST as u8]);
 }
 
 /// Node 2 while it is being rebuilt with the journal id `id`.
@@ -271,12 +262,4 @@ fn rebuilds_supersede_each_other_in_order_whatever_their_clocks() {
         assert_eq!(verdict(&mut one, &previous, START), Err(RefusalKind::Journal));
         previous = next;
     }
-}
-
-#[test]
-fn a_rebuild_by_an_earlier_release_is_refused_if_its_clock_is_far_ahead() {
-    let verdict_on = |id| step(&mut node(1, 2, true), START, END, Input::Dialled(&old_build(&rebuilding(id))));
-    let latest = provisional_journal_id(START + SKEW, SKEW);
-    assert_eq!(verdict_on(latest), Ok(()));
-    assert_eq!(verdict_on(Hlc(latest.0 + 1)), Err(RefusalKind::Journal));
 }

@@ -28,8 +28,6 @@ pub(super) struct Versions {
     pub(super) published: u64,
     /// The oldest that any node may still trust.
     pub(super) in_use: u64,
-    /// Whether `in_use` covers the nodes that a statement does not wait for.
-    pub(super) are_leased: bool,
 }
 
 struct Waiter {
@@ -115,14 +113,14 @@ impl Agreement {
     pub(super) fn answer(
         &mut self,
         now: Micros,
-        (cluster, Versions { published, in_use, are_leased }): (&Cluster, Versions),
+        (cluster, Versions { published, in_use }): (&Cluster, Versions),
         up: &BTreeMap<NodeId, Status>,
         awaits_drops: bool,
         out: &mut Outbox,
     ) {
         let is_known = |version: u64| {
             // A node with a hung or full disk cannot store the schema, and counts as down.
-            let mut awaited = up.values().filter(|status| status.is_able || !are_leased);
+            let mut awaited = up.values().filter(|status| status.is_able);
             published >= version && awaited.all(|status| status.schema >= version && status.epoch >= cluster.epoch())
         };
         // This also runs while no statement waits, so that a later outage does not delay statements for an old drop.

@@ -10,7 +10,7 @@ const REPEAT_BEATS: u64 = 8;
 
 impl<H: Hooks> Agent<H> {
     pub(super) fn announce_distances(&mut self, now: Now) {
-        if now.mono < self.distances_due || !self.local.allows_leases {
+        if now.mono < self.distances_due {
             return;
         }
         self.distances_due = now.mono + self.beats(REPEAT_BEATS);

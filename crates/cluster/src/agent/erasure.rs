@@ -56,11 +56,7 @@ impl<H: Hooks> Agent<H> {
         if topology.shards().iter().any(is_replaceable) && !self.can_rejoin(now) {
             return;
         }
-        // A blocked shard does not move, and the epoch that unblocks it makes this node erase again.
-        let is_spared = |shard: &Shard| {
-            self.local.compares_rows || topology.is_blocked(shard) || self.hooks.mutant(Mutant::StaleRowsKept)
-        };
-        let is_kept = |shard: &&Shard| shard.has_voter(node) || (is_stale(shard) && is_spared(shard));
+        let is_kept = |shard: &&Shard| shard.has_voter(node) || is_stale(shard);
         let kept = topology.shards().iter().filter(is_kept).map(|shard| shard.range).collect();
         self.erasure.running = Some(self.out.start(|job| Effect::Erase(job, kept)));
     }

@@ -33,17 +33,8 @@ pub struct Config {
 pub struct Local {
     /// The joined reports of the stores.
     pub stores: StoreReport,
-    /// Whether every node knows the metadata's formats. Until then the agent is silent.
+    /// Whether the node's cluster has been founded. Until then the agent is silent.
     pub is_enabled: bool,
-    /// Whether every node can read a learning placement and all fields of a status, which need cluster version 3.
-    pub allows_learners: bool,
-    /// Whether every node can compare entries, which needs cluster version 4. Once an `Erase` that began with it has
-    /// succeeded, it must also hold after a restart.
-    pub compares_rows: bool,
-    /// Whether every node knows copysets, the identity in the metadata and reports by group, which need cluster version 5.
-    pub allows_identity: bool,
-    /// Whether every node grants leases on the schema and knows lost, blamed and absent replicas, which need cluster version 6.
-    pub allows_leases: bool,
     /// Whether every node reports its links, and knows slow replicas, stuck keys and abandoned shards, which need cluster version 7.
     pub shares_links: bool,
     /// The id of the node's journal, if a rebuild has created that.

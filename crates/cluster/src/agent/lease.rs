@@ -91,12 +91,12 @@ impl<H: Hooks> Agent<H> {
             _ if node == self.config.node => NEVER.0,
             peer => peer.map_or(0, |peer| peer.held_until.0),
         };
-        // Before cluster version 6 a node notices only its own pauses.
-        let until = if self.local.allows_leases { Micros(self.reached_by_quorum(held_until)) } else { awake_until };
+        // A founder has no lease before it is admitted, and no schema to miss.
+        let until = if self.local.is_enabled { Micros(self.reached_by_quorum(held_until)) } else { awake_until };
         let is_heard =
             |node: NodeId| u64::from(node == self.config.node || self.peers.status(node, now.mono).is_some());
         let is_isolated =
-            self.local.allows_leases && self.peers.has_listened(now.mono) && self.reached_by_quorum(is_heard) == 0;
+            self.local.is_enabled && self.peers.has_listened(now.mono) && self.reached_by_quorum(is_heard) == 0;
         SchemaTrust { until, awake_until, is_isolated }
     }
 
@@ -135,7 +135,7 @@ impl<H: Hooks> Agent<H> {
 
     /// The newest version of the schema below which no node binds statements any more.
     pub(super) fn schema_in_use(&self, now: Micros) -> u64 {
-        if !self.local.allows_leases || self.hooks.mutant(Mutant::LeasesNotAwaited) {
+        if self.hooks.mutant(Mutant::LeasesNotAwaited) {
             return u64::MAX;
         }
         let own = self.own_lease(now);
@@ -150,8 +150,7 @@ impl<H: Hooks> Agent<H> {
 
     /// Whether a DDL statement may be waiting to hear that the lease of a member that is down has ended.
     pub(super) fn has_lease_news(&self, now: Micros, up: &BTreeMap<NodeId, Status>) -> bool {
-        self.local.allows_leases
-            && self.cluster.metadata.nodes().any(|(node, _)| !up.contains_key(&node))
+        self.cluster.metadata.nodes().any(|(node, _)| !up.contains_key(&node))
             && self.own_lease(now).oldest_in_use != self.leases.announced
     }
 

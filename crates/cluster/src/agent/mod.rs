@@ -266,31 +266,18 @@ impl<H: Hooks> Agent<H> {
             }
         }
         self.erase(now);
-        let compares_rows = self.local.compares_rows;
         self.announce_distances(now);
-        self.stream.advance((now, clock), &self.config, (&self.cluster, compares_rows), &self.hooks, &mut self.out);
+        self.stream.advance((now, clock), &self.config, &self.cluster, &self.hooks, &mut self.out);
         self.check_parity(now, clock);
         let reached = self.follow_links(now);
         self.watch(now, &reached);
         self.propose(now, clock, &reached);
         let up = self.statuses(now);
         let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
-        let versions = Versions {
-            published: self.published,
-            in_use: self.schema_in_use(now.mono),
-            are_leased: self.local.allows_leases,
-        };
+        let versions = Versions { published: self.published, in_use: self.schema_in_use(now.mono) };
         self.agreement.answer(now.mono, (&self.cluster, versions), &up, awaits_drops, &mut self.out);
-        // The record needs cluster version 5.
-        if self.local.allows_identity {
-            self.saved_drops.save(now.mono, self.agreement.drops(), &mut self.out);
-        }
-        let status = self.status(now);
-        let status = match self.local {
-            Local { allows_learners: false, .. } => status.at_version_2(),
-            Local { allows_identity: false, .. } => status.at_version_4(),
-            _ => status.at_version_5(),
-        };
+        self.saved_drops.save(now.mono, self.agreement.drops(), &mut self.out);
+        let status = self.status(now).for_sending();
         let last = self.announced;
         // What changes all the time waits for the next heartbeat.
         let StoreReport { gc_before, supported, .. } = last.stores;
@@ -301,11 +288,7 @@ impl<H: Hooks> Agent<H> {
             self.announce_at = now.mono + self.config.heartbeat;
             let peers = self.cluster.metadata.nodes().map(|(node, _)| node).filter(|node| *node != self.config.node);
             let peers: NodeSet = peers.collect();
-            if self.local.allows_leases {
-                self.send_heartbeats(now, &peers, status);
-            } else {
-                self.out.push(Effect::Send(peers, Message::Status(status)));
-            }
+            self.send_heartbeats(now, &peers, status);
         }
     }
 

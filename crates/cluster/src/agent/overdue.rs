@@ -29,7 +29,7 @@ impl<H: Hooks> Agent<H> {
     ) -> Option<Overdue> {
         let topology = &self.cluster.topology;
         let search = &mut self.overdue;
-        if !self.local.allows_identity || topology.blocked_groups().is_empty() || now.mono < search.next_at {
+        if topology.blocked_groups().is_empty() || now.mono < search.next_at {
             return None;
         }
         let (lag, period) = self.config.sync_point;

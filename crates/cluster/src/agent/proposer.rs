@@ -79,7 +79,7 @@ impl<H: Hooks> Agent<H> {
 
     pub(super) fn on_change(&mut self, now: Now, ticket: u64, change: Change) {
         let refusal = if !self.local.is_enabled {
-            "the nodes can change only at cluster version 2; upgrade and start every node first"
+            crate::NOT_FOUNDED
         } else if self.proposer.requests.len() >= REQUESTS_MAX {
             "too many changes are waiting; retry later"
         } else {
@@ -132,14 +132,10 @@ impl<H: Hooks> Agent<H> {
             return;
         };
         invariant!(next.epoch() == self.cluster.epoch(), "a proposal builds on the adopted epoch");
-        if self.local.allows_leases {
-            next.record_cut_over(&self.cluster);
-        }
+        next.record_cut_over(&self.cluster);
         next.map.epoch = Epoch(next.epoch().0 + 1);
-        if self.local.allows_identity {
-            next.identify(Hlc(now.wall.0), &self.schema);
-            next.is_spread |= self.local.allows_leases;
-        }
+        next.identify(Hlc(now.wall.0), &self.schema);
+        next.is_spread = true;
         let value = next.encode();
         // An invalid epoch would stop every node.
         let checked = Cluster::new(next).and_then(|next| {
@@ -185,7 +181,7 @@ impl<H: Hooks> Agent<H> {
 
     /// Records in the topology which shards the rebuild of this node has started empty.
     fn mark_loss(&self) -> Option<Metadata> {
-        let bound = self.local.stores.unmarked_loss.filter(|_| self.local.allows_leases)?;
+        let bound = self.local.stores.unmarked_loss?;
         let lost = Vec::from_iter(self.cluster.topology.unmarked_losses(self.config.node, bound));
         if lost.is_empty() {
             return None;
@@ -237,7 +233,7 @@ impl<H: Hooks> Agent<H> {
         if self.cluster.metadata.moving.is_some() || !self.cluster.topology.blocked_groups().is_empty() {
             self.compare_for_fencing(now, clock);
         }
-        let is_electing = self.local.allows_leases && self.cluster.topology.is_electing();
+        let is_electing = self.cluster.topology.is_electing();
         if is_electing {
             self.compare_for_election(now, clock);
         }
@@ -258,12 +254,9 @@ impl<H: Hooks> Agent<H> {
             urgency: self.urgency(now),
             dispute: self.dispute(now),
             matching: self.comparison.matching(),
-            compared_rounds: self.local.allows_identity.then_some(self.comparison.rounds()),
-            allows_learners: self.local.allows_learners,
-            compares_rows: self.local.compares_rows,
-            adapts: self.local.allows_leases,
+            compared_rounds: self.comparison.rounds(),
             is_steady: self.is_steady(now),
-            copysets: self.config.copysets.filter(|_| self.local.allows_identity),
+            copysets: self.config.copysets,
             is_move_reverted: self.watch.is_move_reverted,
             floor,
             now: clock.read(now),
@@ -276,12 +269,9 @@ impl<H: Hooks> Agent<H> {
         if is_electing && let Some(next) = planner.seal(election.matching(), &election.stuck, away) {
             return Some(next);
         }
-        if self.local.allows_leases {
-            let origin =
-                Origin { node: self.config.node, rebuilt: self.local.rebuilt, has_received: self.has_received };
-            if let Some(next) = self.cluster.with_current_trust(&self.schema, origin) {
-                return Some(next);
-            }
+        let origin = Origin { node: self.config.node, rebuilt: self.local.rebuilt, has_received: self.has_received };
+        if let Some(next) = self.cluster.with_current_trust(&self.schema, origin) {
+            return Some(next);
         }
         let current = planner.statuses.iter().filter(|(_, status)| status.stores.epoch == metadata.epoch());
         let up: NodeSet = current.map(|(node, _)| *node).collect();

@@ -4,11 +4,10 @@
 use super::difference::Difference;
 use super::interface::{Config, Effect, Job, Outbox, Outdated, Progress};
 use crate::{Cluster, Rejoin};
-use coordinator::{Copied, Transfer};
+use coordinator::Transfer;
 use protocol::message::{EntriesCompared, EntriesFetched, EntryPosition, Message, Reply, ReplyVerb, Verb};
 use protocol::{
-    Blames, ClusterVersion, Distances, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, Now, Shard, StreamPace,
-    invariant,
+    Blames, Distances, Effects, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, Now, Shard, StreamPace, invariant,
 };
 
 /// Comparing rows again after a restart is about this many times cheaper than receiving them again.
@@ -139,7 +138,7 @@ impl Stream {
         &mut self,
         (now, clock): (Now, &NodeClock),
         config: &Config,
-        (cluster, compares_rows): (&Cluster, bool),
+        cluster: &Cluster,
         hooks: &impl Hooks,
         out: &mut Outbox,
     ) {
@@ -152,7 +151,7 @@ impl Stream {
         }
         if self.transfer.is_none() {
             self.transfer = self.next_transfer(cluster, config.node);
-            self.difference = if compares_rows { self.next_difference(now, config, cluster) } else { None };
+            self.difference = self.next_difference(now, config, cluster);
             // The hashes do not show the pruning that an earlier attempt has left for the next flush. And no write from
             // below the floor may come from the buffer or the journal once its entry has been pruned.
             if self.difference.is_some() && !hooks.mutant(Mutant::ComparedBeforeFlush) {
@@ -183,7 +182,7 @@ impl Stream {
             return;
         }
         let mut effects = Effects::default();
-        let peers = cluster.metadata.nodes().map(|(node, _)| (node, ClusterVersion::LATEST));
+        let peers = cluster.metadata.nodes().map(|(node, _)| node);
         transfer.ask(now, clock, &peers.collect(), &mut effects);
         for effect in effects.drain() {
             let protocol::Effect::Send { to, message: Message::Request(mut request) } = effect else { continue };
@@ -278,11 +277,7 @@ impl Stream {
         }
         self.unflushed += bytes;
         self.pace.charge(now.mono, bytes, config.stream_rate);
-        let entries = copied.into_iter().filter_map(|copied| match copied {
-            Copied::Entry(key, entry) => Some((key, entry)),
-            Copied::Partition(..) => None,
-        });
-        self.wait = Some(Wait::Ingest(out.start(|job| Effect::Ingest(job, outdated, entries.collect()))));
+        self.wait = Some(Wait::Ingest(out.start(|job| Effect::Ingest(job, outdated, copied))));
     }
 
     /// A flush or a save that fails is repeated. After a failed ingest the stream resumes from its durable progress.
@@ -349,7 +344,7 @@ mod tests {
         let bytes = [1, 2, 3, 4, 5, 5].map(|version| {
             let transfer = stream.transfer.as_mut().unwrap();
             let mut effects = Effects::default();
-            transfer.ask(now, &clock, &[(NodeId(2), ClusterVersion::LATEST)].into(), &mut effects);
+            transfer.ask(now, &clock, &[NodeId(2)].into_iter().collect(), &mut effects);
             let Some(protocol::Effect::Send { message: Message::Request(request), .. }) = effects.drain().next() else {
                 panic!("no request");
             };

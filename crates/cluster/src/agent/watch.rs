@@ -101,7 +101,7 @@ impl<H: Hooks> Agent<H> {
             watch.examined = versions;
             let mut placements = cluster.topology.shards().iter().flat_map(|shard| &shard.placements);
             watch.is_misplaced = placements.any(|of| of.pending.is_some()) || cluster.is_misplaced(&self.schema);
-            watch.is_move_reverted = self.local.compares_rows && cluster.is_move_reverted(&self.schema);
+            watch.is_move_reverted = cluster.is_move_reverted(&self.schema);
             watch.awaited_cure = cluster.awaited_cure(&self.schema);
         }
         let new = cluster.metadata.nodes().filter(|(_, member)| member.state != State::Normal);

@@ -6,7 +6,7 @@ use super::message::{Delays, Opinion, Probe, Trouble};
 use super::peer::{GAP_MAX, Peer, QUIET_INTERVAL};
 use super::{LASTING, TICK};
 use crate::neighbours::NEIGHBOURS_MIN;
-use protocol::{ClusterVersion, Distances, Micros, NodeId, NodeSet, Suspicions, invariant};
+use protocol::{Distances, Micros, NodeId, NodeSet, Suspicions, invariant};
 use std::collections::BTreeMap;
 
 /// The interval between probes, for each [`PEERS_PER_INTERVAL`] peers. That limits a node to 320 regular probes a second.
@@ -126,20 +126,11 @@ impl Detector {
     }
 
     /// Judges this node and the other `members`, and returns the probes to send. `connected` are the peers with an open
-    /// link. Before cluster version 5 there are no probes, and the only verdict is a finding that this node hangs.
-    pub fn tick(
-        &mut self,
-        now: Micros,
-        version: ClusterVersion,
-        members: &NodeSet,
-        connected: &NodeSet,
-        local: Local,
-    ) -> Vec<(NodeId, Probe)> {
+    /// link.
+    pub fn tick(&mut self, now: Micros, members: &NodeSet, connected: &NodeSet, local: Local) -> Vec<(NodeId, Probe)> {
         self.peers.retain(|node, _| members.contains(*node));
-        if version >= ClusterVersion::V5 {
-            for node in members.iter().filter(|node| *node != self.node) {
-                self.peers.entry(node).or_default().set_connected(now, connected.contains(node));
-            }
+        for node in members.iter().filter(|node| *node != self.node) {
+            self.peers.entry(node).or_default().set_connected(now, connected.contains(node));
         }
         self.observe_self(now, local);
         self.judge_peers(now);
@@ -150,7 +141,7 @@ impl Detector {
         self.record_accusations(now);
         self.suspicions = self.form_suspicions();
         invariant!(!self.suspicions.failed.contains(self.node), "a node does not give up its own transactions");
-        if is_due { self.probe(now, version, connected) } else { Vec::new() }
+        if is_due { self.probe(now, connected) } else { Vec::new() }
     }
 
     /// The advice for this node's coordinators and stores.
@@ -417,10 +408,10 @@ impl Detector {
         is_complete.then_some(&self.suspicions.distances)
     }
 
-    fn probe(&mut self, now: Micros, version: ClusterVersion, connected: &NodeSet) -> Vec<(NodeId, Probe)> {
+    fn probe(&mut self, now: Micros, connected: &NodeSet) -> Vec<(NodeId, Probe)> {
         let delays = self.delays();
         let interval = self.interval();
-        let may_be_quiet = version >= ClusterVersion::V6 && self.is_calm(now);
+        let may_be_quiet = self.is_calm(now);
         self.probed_at = now;
         self.unreported_pause = Micros(0);
         let mut probes = Vec::new();

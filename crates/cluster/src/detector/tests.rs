@@ -2,12 +2,11 @@
 
 use super::message::Opinion;
 use super::*;
-use protocol::{ClusterVersion, NodeId, NodeSet, Suspicions};
+use protocol::{NodeId, NodeSet, Suspicions};
 
 /// Detectors whose probes arrive at once. The nodes count from 0, and each three of them are neighbours.
 struct Cluster<const N: usize = 3> {
     now: Micros,
-    version: ClusterVersion,
     detectors: [Detector; N],
     locals: [Local; N],
     connected: NodeSet,
@@ -22,13 +21,13 @@ fn nodes(ids: &[u32]) -> NodeSet {
 }
 
 impl Cluster {
-    fn new(version: ClusterVersion) -> Self {
-        Self::of_sets(version)
+    fn new() -> Self {
+        Self::of_sets()
     }
 }
 
 impl<const N: usize> Cluster<N> {
-    fn of_sets(version: ClusterVersion) -> Self {
+    fn of_sets() -> Self {
         let all = || (0..N as u32).map(NodeId);
         let detector = |index: usize| {
             let mut detector = Detector::new(NodeId(index as u32));
@@ -37,7 +36,6 @@ impl<const N: usize> Cluster<N> {
         };
         let mut cluster = Self {
             now: Micros::from_secs(100),
-            version,
             detectors: std::array::from_fn(detector),
             locals: [Local::default(); N],
             connected: all().collect(),
@@ -60,7 +58,7 @@ impl<const N: usize> Cluster<N> {
                     operations.oldest = operations.oldest + TICK;
                 }
                 let detector = &mut self.detectors[from.0 as usize];
-                for (to, probe) in detector.tick(self.now, self.version, &members, &self.connected, *local) {
+                for (to, probe) in detector.tick(self.now, &members, &self.connected, *local) {
                     self.probe_count += 1;
                     if !self.deaf.contains(to) && self.stalled != Some((from.0, to.0)) {
                         self.detectors[to.0 as usize].on_probe(self.now, from, probe);
@@ -85,7 +83,7 @@ impl<const N: usize> Cluster<N> {
 
 #[test]
 fn a_frozen_node_fails_then_is_lost_then_is_reported_and_blames_no_peer_when_it_resumes() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.run(200, &[2]);
     assert_eq!(cluster.detectors[0].suspicions().failed, nodes(&[2]));
     assert!(cluster.detectors[0].lost().is_empty());
@@ -102,7 +100,7 @@ fn a_frozen_node_fails_then_is_lost_then_is_reported_and_blames_no_peer_when_it_
 #[test]
 fn two_frozen_peers_count_as_down_after_a_second_and_a_single_one_after_three() {
     for (frozen, millis) in [(&[1, 2][..], 1200), (&[2], 3300)] {
-        let mut cluster = Cluster::new(ClusterVersion::V5);
+        let mut cluster = Cluster::new();
         cluster.run(millis - 400, frozen);
         assert!(cluster.detectors[0].silent().is_empty());
         cluster.run(400, frozen);
@@ -114,7 +112,7 @@ fn two_frozen_peers_count_as_down_after_a_second_and_a_single_one_after_three() 
 
 #[test]
 fn a_deaf_node_stays_failed_while_its_observer_pauses() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.deaf = nodes(&[2]);
     cluster.run(300, &[]);
     for _ in 0..5 {
@@ -126,20 +124,20 @@ fn a_deaf_node_stays_failed_while_its_observer_pauses() {
 
 #[test]
 fn the_pauses_of_a_peer_are_not_blamed_on_its_link() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     for _ in 0..8 {
         cluster.run(400, &[2]);
         cluster.run(200, &[]);
     }
     assert_eq!(cluster.findings(), [(2, Trouble::Pauses)]);
     let all = nodes(&[0, 1, 2]);
-    let probes = cluster.detectors[0].tick(cluster.now + TICK + TICK, cluster.version, &all, &all, Local::default());
+    let probes = cluster.detectors[0].tick(cluster.now + TICK + TICK, &all, &all, Local::default());
     assert_eq!(probes[0].1.opinion.lasting, []);
 }
 
 #[test]
 fn a_closed_link_needs_no_timeout() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.connected = nodes(&[0, 1]);
     cluster.run(50, &[2]);
     assert_eq!(cluster.detectors[0].suspicions().failed, nodes(&[2]));
@@ -147,7 +145,7 @@ fn a_closed_link_needs_no_timeout() {
 
 #[test]
 fn pauses_that_all_nodes_share_or_take_in_turns_are_no_trouble() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     for frozen in [&[0, 1, 2][..]; 8].into_iter().chain([&[0][..], &[1], &[2]].repeat(10)) {
         cluster.run(400, frozen);
         assert!(cluster.is_calm());
@@ -157,7 +155,7 @@ fn pauses_that_all_nodes_share_or_take_in_turns_are_no_trouble() {
 
 #[test]
 fn a_hung_node_refuses_only_while_a_majority_is_well() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.locals[2].workers.oldest = TICK;
     cluster.run(3100, &[]);
     assert_eq!(cluster.refusals(), [None, None, Some(Trouble::WorkerHung)]);
@@ -173,7 +171,7 @@ fn a_hung_node_refuses_only_while_a_majority_is_well() {
 
 #[test]
 fn a_hung_node_stays_hung_while_links_stall() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.locals[2].syncs.oldest = TICK;
     cluster.run(3100, &[]);
     for stalled in [Some((2, 0)), Some((1, 2)), None] {
@@ -190,7 +188,7 @@ fn a_hung_node_stays_hung_while_links_stall() {
 
 #[test]
 fn a_hang_is_found_and_stays_although_the_process_keeps_pausing() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.locals[2].syncs.oldest = TICK;
     for round in 0..10 {
         cluster.run(200, &[0, 1, 2]);
@@ -203,7 +201,7 @@ fn a_hang_is_found_and_stays_although_the_process_keeps_pausing() {
 
 #[test]
 fn a_hung_node_stays_hung_while_it_has_no_peer_to_compare_with() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.locals[2].syncs.oldest = TICK;
     cluster.run(1200, &[]);
     cluster.deaf = nodes(&[2]);
@@ -215,7 +213,7 @@ fn a_hung_node_stays_hung_while_it_has_no_peer_to_compare_with() {
 
 #[test]
 fn lost_peers_stay_lost_when_the_timeout_grows() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.run(1200, &[1, 2]);
     cluster.run(400, &[0, 1, 2]);
     cluster.run(25, &[1, 2]);
@@ -224,7 +222,7 @@ fn lost_peers_stay_lost_when_the_timeout_grows() {
 
 #[test]
 fn a_node_refuses_although_its_hung_worker_has_cut_a_link() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.locals[2].workers.oldest = TICK;
     cluster.stalled = Some((1, 2));
     cluster.run(8000, &[]);
@@ -235,7 +233,7 @@ fn a_node_refuses_although_its_hung_worker_has_cut_a_link() {
 #[test]
 fn a_node_whose_links_stall_in_turns_has_failed_but_not_one_with_a_single_bad_link() {
     for (first, pause, failed) in [(1, 500, nodes(&[2])), (0, 500, nodes(&[])), (1, 4000, nodes(&[]))] {
-        let mut cluster = Cluster::new(ClusterVersion::V5);
+        let mut cluster = Cluster::new();
         for (stalled, millis) in [(Some((2, first)), 250), (None, pause), (Some((2, 0)), 250)] {
             cluster.stalled = stalled;
             cluster.run(millis, &[]);
@@ -246,7 +244,7 @@ fn a_node_whose_links_stall_in_turns_has_failed_but_not_one_with_a_single_bad_li
 
 #[test]
 fn one_slow_read_is_no_finding() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.locals[1].reads = Operations { count: 1, total: Micros::from_millis(900), oldest: Micros(0) };
     cluster.run(50, &[]);
     assert_eq!(*cluster.detectors[0].suspicions(), Suspicions { slow_readers: nodes(&[1]), ..Suspicions::default() });
@@ -259,7 +257,7 @@ fn one_slow_read_is_no_finding() {
 
 #[test]
 fn cached_reads_do_not_hide_a_slow_disk() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     for millis in [100, 0].repeat(3) {
         let reads = &mut cluster.locals[1].reads;
         reads.count += 1;
@@ -274,19 +272,8 @@ fn cached_reads_do_not_hide_a_slow_disk() {
 }
 
 #[test]
-fn before_version_5_a_node_sends_no_probe_and_judges_only_itself() {
-    let mut cluster = Cluster::new(ClusterVersion::V4);
-    cluster.run(5000, &[2]);
-    assert!(cluster.is_calm());
-    cluster.locals[0].syncs.oldest = TICK;
-    cluster.run(5100, &[]);
-    assert_eq!(cluster.findings(), [(0, Trouble::DiskHung)]);
-    assert_eq!((cluster.refusals(), cluster.probe_count), ([None; 3], 0));
-}
-
-#[test]
 fn extreme_numbers_in_a_probe_do_no_lasting_harm() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     let most = u64::MAX;
     let delays = Delays { sync: most, read: most, work: most };
     let probe =
@@ -322,10 +309,10 @@ fn the_probe_has_a_pinned_format() {
 
 #[test]
 fn no_damaged_probe_stops_the_detector() {
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.run(4000, &[2]);
     let all = nodes(&[0, 1, 2]);
-    let probes = cluster.detectors[1].tick(cluster.now + LASTING, cluster.version, &all, &all, Local::default());
+    let probes = cluster.detectors[1].tick(cluster.now + LASTING, &all, &all, Local::default());
     let intact = probes[0].1.encode();
     let mut accepted = 0;
     for at in 0..intact.len() {
@@ -348,7 +335,7 @@ fn a_peer_that_is_not_trusted_can_blame_only_itself() {
         Opinion { trouble: Some(Trouble::DiskHung), cannot_serve: true, unreachable: nodes(&[0, 1]), lasting };
     let lie = Probe { next_in: None, sent_at: 0, echo: None, overdue: 0, delays: Delays::default(), opinion }
         .only_about(NodeId(2));
-    let mut cluster = Cluster::new(ClusterVersion::V5);
+    let mut cluster = Cluster::new();
     cluster.stalled = Some((2, 0));
     for _ in 0..100 {
         cluster.detectors[0].on_probe(cluster.now, NodeId(2), lie.clone());
@@ -359,28 +346,26 @@ fn a_peer_that_is_not_trusted_can_blame_only_itself() {
 }
 
 /// Twelve nodes that have gone quiet, `phase` ms before.
-fn quiet_dozen(version: ClusterVersion, phase: u64) -> Cluster<12> {
-    let mut cluster = Cluster::of_sets(version);
+fn quiet_dozen(phase: u64) -> Cluster<12> {
+    let mut cluster = Cluster::of_sets();
     cluster.run(2000 + phase, &[]);
     cluster
 }
 
 #[test]
 fn a_calm_node_rarely_probes_the_peers_with_which_it_shares_no_shard() {
-    for (version, per_second) in [(ClusterVersion::V5, 11 * 20), (ClusterVersion::V6, 2 * 20 + 9 * 2)] {
-        let mut cluster = quiet_dozen(version, 0);
-        cluster.probe_count = 0;
-        cluster.run(10_000, &[]);
-        assert_eq!(cluster.probe_count, 12 * 10 * per_second);
-        assert!(cluster.is_calm() && cluster.detectors[0].complete_distances().is_some());
-    }
+    let mut cluster = quiet_dozen(0);
+    cluster.probe_count = 0;
+    cluster.run(10_000, &[]);
+    assert_eq!(cluster.probe_count, 12 * 10 * (2 * 20 + 9 * 2));
+    assert!(cluster.is_calm() && cluster.detectors[0].complete_distances().is_some());
 }
 
 #[test]
 fn all_nodes_find_a_frozen_one_as_soon_as_its_neighbours_do() {
     for phase in (0..500).step_by(25) {
         for (frozen, millis) in [(&[11][..], 225), (&[10, 11], 350), (&[9, 10, 11], 650)] {
-            let mut cluster = quiet_dozen(ClusterVersion::V6, phase);
+            let mut cluster = quiet_dozen(phase);
             cluster.run(millis, frozen);
             for detector in &cluster.detectors[..9] {
                 assert_eq!(detector.suspicions().unreachable, nodes(frozen), "{phase}");
@@ -397,7 +382,7 @@ fn all_nodes_find_a_frozen_one_as_soon_as_its_neighbours_do() {
 fn a_cut_link_is_blamed_on_no_other_node_whether_its_ends_are_neighbours_or_not() {
     for phase in (0..500).step_by(25) {
         for (end, millis) in [(1, 225), (11, 675)] {
-            let mut cluster = quiet_dozen(ClusterVersion::V6, phase);
+            let mut cluster = quiet_dozen(phase);
             cluster.stalled = Some((0, end));
             for _ in 0..millis / 25 {
                 cluster.run(25, &[]);

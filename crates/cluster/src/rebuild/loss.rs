@@ -6,7 +6,7 @@
 use crate::abandon::shares_of_keyspaces;
 use crate::layout::metadata_range;
 use coordinator::{Copied, Rebuild, Transfer};
-use cql_txn::{CqlSemantics, Schema};
+use cql_txn::Schema;
 use protocol::message::{Reply, ReplyVerb};
 use protocol::{Effects, Epoch, Hlc, Hooks, Key, Micros, NodeClock, NodeId, NodeSet, Now, Range, TxnId};
 use std::fmt;
@@ -70,16 +70,11 @@ impl LossCheck {
     pub(super) fn on_reply(&mut self, from: NodeId, reply: Reply) {
         let Some(read) = &mut self.read else { return };
         let mut page = Vec::new();
-        match reply.verb {
-            ReplyVerb::EntriesFetched(entries) => read.transfer.take_entries(from, entries, &mut page),
-            ReplyVerb::RowsFetched(partitions) => read.transfer.take_partitions(partitions, &mut page),
-            _ => {}
+        if let ReplyVerb::EntriesFetched(entries) = reply.verb {
+            read.transfer.take_entries(from, entries, &mut page);
         }
-        for copied in page {
-            let (Copied::Entry(key, _) | Copied::Partition(key, _)) = &copied;
-            if *key == self.key {
-                read.found = Some(copied);
-            }
+        if let Some(found) = page.into_iter().rfind(|(key, _)| *key == self.key) {
+            read.found = Some(found);
         }
     }
 
@@ -107,7 +102,7 @@ impl LossCheck {
         }
         read.is_done = true;
         self.is_final = read.is_last;
-        self.loss = match read.found.take().map(decode) {
+        self.loss = match read.found.take().map(|(_, (_, stored))| Schema::decode(&stored).ok()) {
             Some(Some(schema)) => lost_keyspaces(&schema, &lost),
             // No DDL statement has stored a schema yet.
             None if !read.transfer.sources().is_empty() => None,
@@ -128,11 +123,6 @@ impl LossCheck {
     pub(super) fn sources(&self) -> NodeSet {
         self.read.iter().flat_map(|read| read.transfer.sources()).copied().collect()
     }
-}
-
-fn decode(stored: Copied) -> Option<Schema> {
-    let (_, entries) = stored.into_entries(&CqlSemantics).ok()?;
-    Schema::decode(&entries.first()?.1).ok()
 }
 
 fn lost_keyspaces(schema: &Schema, lost: &[Range]) -> Option<Loss> {

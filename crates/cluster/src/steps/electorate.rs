@@ -80,7 +80,7 @@ fn advance(placement: &mut Placement, stuck: &[Key]) {
 impl<H: Hooks> Planner<'_, H> {
     /// Gives new electorates to the shards that need them because replicas are down or cut off.
     pub(super) fn adapt(&self) -> Option<Metadata> {
-        if !self.adapts || self.obstacles.is_empty() || !self.cluster.bypassed().is_empty() {
+        if self.obstacles.is_empty() || !self.cluster.bypassed().is_empty() {
             return None;
         }
         let adapted = |shard: &Shard| self.shrunk(shard).or_else(|| self.slowed(shard)).filter(|_| !shard.is_closed);

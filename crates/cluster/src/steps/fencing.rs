@@ -186,8 +186,7 @@ impl<H: Hooks> Planner<'_, H> {
             due = overdue.iter().take(1).collect();
         }
         let away = away(self.cluster, &self.obstacles, self.urgency);
-        let can_finish =
-            |shard: &Shard| self.is_matching(shard) || self.compared_rounds.is_none() || !self.has_unavailable_shard();
+        let can_finish = |shard: &Shard| self.is_matching(shard) || !self.has_unavailable_shard();
         // A shard keeps a fenced node while it needs it, or another that was fenced with it.
         let is_held_up = |shard: &Shard| match shard.latest().bypassed() {
             own if own.is_empty() => bypassed.is_empty() && bypass::can_bypass(shard, &away) && can_finish(shard),
@@ -219,7 +218,7 @@ impl<H: Hooks> Planner<'_, H> {
     fn keep(&self) -> Option<Metadata> {
         let waiting = self.cluster.topology.shards().iter().filter(|shard| !shard.latest().bypassed().is_empty());
         let rounds_max = waiting.map(|shard| shard.placements.len() * ROUNDS_PER_PLACEMENT).max()?;
-        let rounds = self.compared_rounds? as usize;
+        let rounds = self.compared_rounds as usize;
         if rounds <= rounds_max || !self.has_unavailable_shard() {
             return None;
         }
@@ -230,8 +229,7 @@ impl<H: Hooks> Planner<'_, H> {
 
     /// Cancels a move that makes a shard unavailable, because its new replicas have no quorum and its old ones have.
     pub(super) fn cancel_held_up(&self) -> Option<Metadata> {
-        // Without learners the streaming happens in the joint placement, and a restart would throw it away.
-        if !self.allows_learners || self.metadata().moving.is_none() || self.cluster.is_learning() {
+        if self.metadata().moving.is_none() || self.cluster.is_learning() {
             return None;
         }
         let down = having(&self.obstacles, &DOWN, self.urgency.down_after);
@@ -297,10 +295,7 @@ mod tests {
                 },
                 dispute: Some(Dispute { nodes: NodeSet::new(), is_open: false, lasted: Micros::from_secs(60) }),
                 matching: None,
-                compared_rounds: None,
-                allows_learners: true,
-                compares_rows: true,
-                adapts: true,
+                compared_rounds: 0,
                 is_steady: true,
                 copysets: None,
                 is_move_reverted: false,

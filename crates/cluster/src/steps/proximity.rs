@@ -76,7 +76,7 @@ impl<H: Hooks> Planner<'_, H> {
         let mut sites: BTreeMap<&str, NodeSet> = BTreeMap::new();
         for (node, member) in metadata.nodes().filter(|(node, _)| metadata.tokens_of(*node).next().is_some()) {
             // The distance to a node that is down may never have been measured.
-            if !self.adapts || !self.distances.contains_key(&node) || self.status(node).is_none() {
+            if !self.distances.contains_key(&node) || self.status(node).is_none() {
                 return None;
             }
             sites.entry(&member.site.data_centre).or_default().insert(node);

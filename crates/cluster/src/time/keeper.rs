@@ -22,7 +22,7 @@
 use super::offsets::offset_of;
 use super::{ClockStatus, Message, Offsets, Reading};
 use crate::admission::LEAD_MAX;
-use protocol::{ClusterVersion, Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
+use protocol::{Hlc, Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, invariant};
 use std::collections::BTreeMap;
 
 /// A slew changes the rate of a clock by one part in this many.
@@ -76,8 +76,6 @@ enum State {
     Waiting,
     /// No majority has answered since the start. The time continues from the latest journal of the nodes that have.
     Alone,
-    /// The node uses its system clock, like the older builds that may be among its peers.
-    Unsteered,
     /// The time comes from a majority whose system clocks disagree. Peers follow it from this state on.
     Provisional,
     /// A majority's system clocks have agreed with each other, in the view of this node or of one that it has followed.
@@ -206,23 +204,8 @@ impl<H: Hooks> Timekeeper<H> {
     }
 
     /// Steers the time, and returns a probe to send to the peers if one is due. Call it several times per interval, once
-    /// the node is admitted and so knows the active `version`. `voters` are the nodes that have tokens.
-    pub fn tick(
-        &mut self,
-        system: Now,
-        clock: &NodeClock,
-        version: ClusterVersion,
-        voters: &NodeSet,
-    ) -> Option<Message> {
-        if version < ClusterVersion::V3 {
-            if self.state == State::Waiting {
-                self.state = State::Unsteered;
-                self.offsets = Offsets::default();
-                self.status = ClockStatus::default();
-                clock.advance_to(Hlc(system.wall.0));
-            }
-            return None;
-        }
+    /// the node is admitted. `voters` are the nodes that have tokens.
+    pub fn tick(&mut self, system: Now, clock: &NodeClock, voters: &NodeSet) -> Option<Message> {
         let survey = self.survey(system, clock, voters);
         let agreed = survey.agreed(self.config.max_clock_skew);
         let is_far = survey.median().is_some_and(|median| self.far_jump(system, &survey, median).is_some());

@@ -1,7 +1,7 @@
 //! Timekeepers on a network without delay.
 
 use super::*;
-use protocol::{ClusterVersion, Epoch, Hlc, Micros, NoHooks, NodeClock, NodeId, NodeSet, Now};
+use protocol::{Epoch, Hlc, Micros, NoHooks, NodeClock, NodeId, NodeSet, Now};
 
 const SECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400 * SECOND;
@@ -47,7 +47,6 @@ impl Node {
 struct Nodes {
     nodes: Vec<Node>,
     elapsed: i64,
-    version: ClusterVersion,
 }
 
 impl Nodes {
@@ -56,7 +55,7 @@ impl Nodes {
         let node = |(index, (error, journal)): (usize, &(i64, i64))| {
             Node::start(index, 0, *error, Hlc((START + journal) as u64), false)
         };
-        Self { nodes: leads.iter().enumerate().map(node).collect(), elapsed: 0, version: ClusterVersion::V3 }
+        Self { nodes: leads.iter().enumerate().map(node).collect(), elapsed: 0 }
     }
 
     fn running(count: usize) -> Self {
@@ -112,7 +111,7 @@ impl Nodes {
         let voters: NodeSet = (1..=self.nodes.len() as u32).map(NodeId).collect();
         let node = &mut self.nodes[index];
         let system = node.system(self.elapsed);
-        let probe = node.keeper.tick(system, &node.clock, self.version, &voters);
+        let probe = node.keeper.tick(system, &node.clock, &voters);
         if let Some(upto) = node.clock.reservation_due(node.keeper.offsets().now(system)) {
             node.is_steered |= node.keeper.steers(system, &node.clock);
             node.reserved = upto;
@@ -338,19 +337,6 @@ fn three_clocks_that_disagree_run_on_the_middle_one() {
 }
 
 #[test]
-fn below_cluster_version_3_a_node_uses_its_system_clock_and_sends_nothing() {
-    let mut nodes = Nodes::new(&[(-DAY, -DAY), (0, 0), (0, 0)]);
-    nodes.version = ClusterVersion::V2;
-    nodes.run(2);
-    assert_eq!(nodes.times(), [-86_400, 0, 0]);
-    let node = &mut nodes.nodes[0];
-    assert_eq!(node.keeper.tick(node.system(nodes.elapsed), &node.clock, nodes.version, &NodeSet::new()), None);
-    nodes.version = ClusterVersion::V3;
-    nodes.run(1);
-    assert_eq!(nodes.times(), [0; 3]);
-}
-
-#[test]
 fn a_reply_out_of_range_or_to_no_probe_is_ignored() {
     let mut nodes = Nodes::running(3);
     let reading = |time| Reading { system: time, time: Some(time), calendar: Some(time), floor: time, reached: None };
@@ -382,7 +368,7 @@ fn a_late_reply_sets_back_the_calendar_of_a_starting_node_only_if_its_clock_is_w
         nodes.restart(0);
         let node = &mut nodes.nodes[0];
         let voters = (1..=3).map(NodeId).collect();
-        let probe = node.keeper.tick(node.system(nodes.elapsed), &node.clock, nodes.version, &voters).unwrap();
+        let probe = node.keeper.tick(node.system(nodes.elapsed), &node.clock, &voters).unwrap();
         let reply = nodes.deliver(0, 1, probe).unwrap();
         nodes.elapsed += 3 * SECOND;
         nodes.deliver(1, 0, reply);

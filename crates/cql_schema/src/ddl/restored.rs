@@ -42,25 +42,7 @@ impl Schema {
     }
 }
 
-impl Schema {
-    /// Names something whose upkeep needs cluster version 4, if there is any. Earlier nodes would let it fall behind.
-    pub fn first_follower(&self) -> Option<String> {
-        self.tables().find_map(|(keyspace, table)| match table.view() {
-            Some(view) => Some(view.title(&keyspace.name)),
-            None => table.has_row_images().then(|| format!("cdc_row_images of table {}.{}", keyspace.name, table.name)),
-        })
-    }
-
-    /// Removes what former views and row images have left in the options, for a cluster below version 4.
-    pub fn release_bases(&mut self) {
-        let unused = self.tables().filter(|(_, table)| !table.has_views_or_images());
-        for (keyspace, name) in Vec::from_iter(unused.map(|(of, table)| (of.name.clone(), table.name.clone()))) {
-            let table = &mut self.keyspaces[&keyspace].tables[&name];
-            table.set_view_names(None);
-            table.options.remove(crate::feed::ROW_IMAGES);
-        }
-    }
-}
+impl Schema {}
 
 impl Keyspace {
     /// Begins the build of the view in the table `name` again. The table must have no rows.

@@ -121,9 +121,6 @@ fn comments_and_copied_indexes_wait_for_version_4() {
         assert!(run(&old, text, V3).expect_err(text).message.contains("cluster version 4"), "{text}");
     }
     run(&old, "CREATE TABLE c LIKE t WITH COMMENTS", V3).unwrap();
-    let mut commented = run_all(&COMMENTED, V4);
-    commented.remove_comments();
-    assert_eq!(commented.keyspaces, old.keyspaces);
 }
 
 #[test]

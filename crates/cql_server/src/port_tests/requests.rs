@@ -147,9 +147,6 @@ fn limits_apply_to_open_connections_and_never_reach_the_node() {
     with_logins_and(PortConfig::default(), |port| async move {
         let (mut admin, mut alice) = admin_and_alice(&port).await;
         let alter = "ALTER ROLE alice WITH OPTIONS = {'requests_in_flight': 2, 'statement_timeout': '1ms'}";
-        port.node.version.set(protocol::ClusterVersion::V4);
-        assert_error(&admin.query(alter).await, INVALID, "cluster version 5");
-        port.node.version.set(protocol::ClusterVersion::V5);
         admin.query(alter).await.kind();
         port.node.hold();
         launch(&port, &mut alice, 10, WRITE).await;

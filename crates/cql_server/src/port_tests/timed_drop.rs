@@ -4,7 +4,6 @@
 
 use super::*;
 use crate::Backend;
-use protocol::ClusterVersion;
 
 const DROP: &str = "ALTER TABLE k.t DROP c USING TIMESTAMP 1";
 const WRITE: &str = "INSERT INTO k.t (a, c) VALUES (1, 7)";
@@ -49,15 +48,6 @@ fn a_value_that_is_acknowledged_after_the_first_scan_stops_the_drop() {
         let mut client = Client::started(&port, 4).await;
         assert!(client.query("SELECT c FROM k.t WHERE a = 1").await.body.ends_with(&7_i64.to_be_bytes()));
         assert_eq!(client.query(WRITE).await.kind(), 1);
-    });
-}
-
-#[test]
-fn below_version_5_that_value_is_dropped_with_a_warning() {
-    with_port(PortConfig::default(), async |port| {
-        port.node.version.set(ClusterVersion::V4);
-        assert!(String::from_utf8_lossy(&overtake(&port).await.body).contains("is dropped too"));
-        assert!(!has_column(&port));
     });
 }
 

@@ -4,7 +4,7 @@ use super::order::{Action, Message, Order, Reported, RequestReport};
 use crate::clients::lock;
 use crate::group::PortGroup;
 use crate::server::Server;
-use protocol::{ClusterVersion, NodeId};
+use protocol::NodeId;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Mutex;
@@ -124,9 +124,7 @@ pub(crate) async fn ask_nodes(server: &Server, order: &Order, only: Option<NodeI
     for peer in backend.nodes().into_iter().filter(|node| node.id != local && is_asked(node.id)) {
         let (sender, receiver) = oneshot::channel();
         lock(&exchange.awaited).insert((peer.id, number), sender);
-        let asked = if backend.cluster_version() < ClusterVersion::V5 {
-            Err("other nodes answer from cluster version 5 on; finish the upgrade, and remove any hold_version")
-        } else if peer.is_up && backend.send_to_port(peer.id, &message) {
+        let asked = if peer.is_up && backend.send_to_port(peer.id, &message) {
             Ok(receiver)
         } else {
             Err("it is not connected, or the queue to it is full")

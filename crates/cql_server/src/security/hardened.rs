@@ -5,7 +5,6 @@ use crate::error::Error;
 use crate::statement::{Plan, Statement};
 use cql_txn::roles::{Command, Need, Permission, Resource, Rights, RoleChange, is_object_of};
 use cql_txn::{Ddl, Schema, Storage, is_system_keyspace};
-use protocol::ClusterVersion;
 
 /// Whether `resource` names hardened tables of `schema`.
 fn is_hardened(resource: &Resource, schema: &Schema) -> bool {
@@ -63,27 +62,13 @@ fn check_creation(ddl: &Ddl, rights: &Rights, backend: &dyn Backend) -> Result<(
 }
 
 /// The command for a GRANT or REVOKE of permissions, unless that is [`Command::Change`].
-pub(crate) fn grant_command(
-    change: &RoleChange,
-    rights: &Rights,
-    backend: &dyn Backend,
-) -> Result<Option<Command>, Error> {
-    let (RoleChange::Grant { permissions, resource, .. } | RoleChange::Revoke { permissions, resource, .. }) = change
-    else {
-        return Ok(None);
+pub(crate) fn grant_command(change: &RoleChange, rights: &Rights, backend: &dyn Backend) -> Option<Command> {
+    let (RoleChange::Grant { resource, .. } | RoleChange::Revoke { resource, .. }) = change else {
+        return None;
     };
     if resource.keyspace().is_none_or(is_system_keyspace) {
-        return Ok(None);
+        return None;
     }
     let has_hardened_tables = is_hardened(resource, &backend.schema());
-    let version = backend.cluster_version();
-    if version >= ClusterVersion::V4 {
-        return Ok(Some(Command::ChangeGrant(rights.actor().clone(), change.clone(), has_hardened_tables)));
-    }
-    if !has_hardened_tables {
-        return Ok(None);
-    }
-    // These versions cannot store a grant that covers only the ordinary tables.
-    rights.check_hardened_delegation(*permissions, resource, &backend.ordinary_schema())?;
-    Ok((version == ClusterVersion::V3).then(|| Command::ChangeHardened(rights.actor().clone(), change.clone())))
+    Some(Command::ChangeGrant(rights.actor().clone(), change.clone(), has_hardened_tables))
 }

@@ -86,6 +86,23 @@ pub(crate) async fn keep(server: Rc<Server>, access: Arc<Access>) {
     }
 }
 
+/// The words with which a node says that it takes no logins before the other nodes have started.
+pub const WAITS_FOR_NODES: &str = "logins begin once every node has run";
+
+/// Names the nodes that a new cluster waits for. The failed read of the roles would name none.
+fn check_founded(server: &Server) -> Result<(), Error> {
+    let backend = server.backend();
+    if !backend.awaits_founding() {
+        return Ok(());
+    }
+    let down =
+        Vec::from_iter(backend.nodes().iter().filter(|node| !node.is_up).map(|node| format!("node {}", node.id.0)));
+    if down.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!("{WAITS_FOR_NODES}: start {}", down.join(" and "))))
+}
+
 async fn renew(server: &Server, access: &Access, admin: &mut AdminSetup) -> Result<(), Error> {
     if !server.backend().stores_roles() {
         if access.roles.catalog().version() == 0 {
@@ -94,7 +111,7 @@ async fn renew(server: &Server, access: &Access, admin: &mut AdminSetup) -> Resu
         access.roles.confirm(Instant::now());
         return Ok(());
     }
-    crate::version1::check_logins(server.backend())?;
+    check_founded(server)?;
     let mut read_at = read(server, access).await?;
     if admin.must_reset || access.roles.catalog().version() == 0 {
         admin.run(server, access).await?;

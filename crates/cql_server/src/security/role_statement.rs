@@ -9,7 +9,6 @@ use crate::system::auth;
 use access::{Access, User, password};
 use cql_txn::roles::{Command, Permission, Resource, RoleChange, RoleStatement, Secret};
 use cql_txn::{Outcome, Schema, Table};
-use protocol::ClusterVersion;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -97,17 +96,10 @@ async fn command(
     password: Option<Secret>,
 ) -> Result<Command, Error> {
     user.rights().check_change(&change, &access.roles.catalog())?;
-    if let RoleChange::Create { options, .. } | RoleChange::Alter { options, .. } = &change
-        && options.limits.is_some()
-        && server.backend().cluster_version() < ClusterVersion::V5
-    {
-        let why = format!("the limits of a role require cluster version 5; {}", ClusterVersion::HOW_TO_RAISE);
-        return Err(Error::Invalid(why));
-    }
     if let RoleChange::Grant { resource, .. } | RoleChange::Revoke { resource, .. } = &change {
         auth::check_system_table(resource)?;
     }
-    if let Some(command) = hardened::grant_command(&change, user.rights(), server.backend())? {
+    if let Some(command) = hardened::grant_command(&change, user.rights(), server.backend()) {
         return Ok(command);
     }
     if let Some(hash) = change.hash() {

@@ -8,7 +8,6 @@ use crate::requests::Phase;
 use crate::system::feed::FeedRead;
 use crate::system::{Filter, SystemSelect};
 use cql_txn::{Page, Value};
-use protocol::ClusterVersion;
 
 impl Session {
     pub(super) fn read_feed(
@@ -22,10 +21,6 @@ impl Session {
         let mut read = FeedRead::new(select, shape, &Filter::new(values, self.server.moment()), page)?;
         if let Some(user) = &self.user {
             read.query.selection.authorize(user.rights())?;
-        }
-        if self.server.backend().cluster_version() < ClusterVersion::V3 {
-            let why = "the feed requires cluster version 3; finish the upgrade of all nodes first";
-            return Err(Error::Invalid(why.into()));
         }
         let permit = self.admit(Weight { bytes: reply.held_bytes(), returns_rows: true })?;
         let running = self.start_request(Phase::Reading)?;

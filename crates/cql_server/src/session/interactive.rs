@@ -18,7 +18,7 @@ use cql_txn::program::Interactive;
 use cql_txn::program::contention::SharedClaims;
 use cql_txn::roles::{Rights, Unreadable};
 use cql_txn::{Once, Outcome, Schema, TxnResult, Value};
-use protocol::{Blob, ClusterVersion, TxnKind};
+use protocol::{Blob, TxnKind};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::task::spawn_local;
@@ -116,11 +116,6 @@ impl Session {
         if self.server.backend().verifies() {
             return Err(only_rows());
         }
-        if self.server.backend().cluster_version() < ClusterVersion::V4 {
-            return Err(Error::Invalid(
-                "an interactive transaction requires cluster version 4; finish the upgrade of all nodes first".into(),
-            ));
-        }
         if parameters.page.state.is_some() {
             return Err(super::no_page());
         }
@@ -183,8 +178,7 @@ impl Session {
         let backend = self.server.backend();
         let may_read_near = reply_options.asked.is_first_attempt
             && matches!(purpose, Purpose::Statement)
-            && backend.has_distant_peers()
-            && backend.cluster_version() >= ClusterVersion::V6;
+            && backend.has_distant_peers();
         let losses = reply_options.asked.losses.into();
         let request = Request {
             server: Rc::clone(&self.server),
@@ -244,7 +238,7 @@ impl Request {
     async fn run(&self, reply: &mut Reply, mut transaction: Transaction) -> Result<TxnResult, Error> {
         let is_statement = matches!(self.purpose, Purpose::Statement);
         let mut answer = None;
-        if is_statement && self.server.backend().cluster_version() >= ClusterVersion::V5 {
+        if is_statement {
             answer = self.run_excerpt(reply, &mut transaction).await?;
         }
         let (mut transaction, (encoded, result)) = match answer {

@@ -68,12 +68,11 @@ impl Session {
             return Err(self.bind_aside(statement));
         }
         self.queue_if_long(statement, values)?;
-        let version = || self.server.backend().cluster_version();
         let nodes = || self.server.backend().nodes();
         let allows_missing = self.server.config().allows_missing_replicas;
         // A gateway lists only itself as a node.
         let is_gateway = self.server.config().is_gateway;
-        let fitted = if is_gateway { None } else { fit_replication(prepared, schema, allows_missing, version, nodes)? };
+        let fitted = if is_gateway { None } else { fit_replication(prepared, schema, allows_missing, nodes)? };
         let prepared = fitted.as_ref().map_or(prepared, |fitted| &fitted.prepared);
         let execution = Execution {
             statement,
@@ -193,7 +192,7 @@ impl Session {
         if let Some(why) = statement.ddl().and_then(|ddl| ddl.misleading_clause(schema)) {
             return Err(Error::Invalid(why));
         }
-        let ddl = crate::version1::with_side_effects(statement.ddl(), version);
+        let ddl = statement.ddl();
         // Also without logins: grants that survived a DROP would apply to the next table of that name.
         if ddl.is_some_and(Ddl::changes_grants) {
             bound = Command::Ddl(self.outbox.actor().cloned(), bound.body).bind(schema.largest_group);
@@ -220,7 +219,7 @@ impl Session {
         if let Some(follower_change) = follower_change {
             follower_change.submit(reply, txn);
         } else if let Some(timed_drop) = timed_drop {
-            timed_drop.submit(reply, txn);
+            timed_drop.submit(reply);
         } else {
             reply.origin().submit(txn, move |answer, txn_trace| reply.deliver(answer, txn_trace));
         }
@@ -265,17 +264,17 @@ impl Session {
     }
 
     fn warn_of_effects(&self, execution: &Execution<'_, '_>, bound: &Bound, reply: &mut Reply) {
-        let &Execution { statement, schema, version, .. } = execution;
+        let &Execution { statement, schema, .. } = execution;
         for warning in statement.ddl().map(Ddl::warnings).unwrap_or_default() {
             reply.warn(warning);
         }
         if let Some(warning) = statement.ddl().and_then(|ddl| ddl.replaced_check(schema)) {
             reply.warn(warning);
         }
-        if let Some(warning) = statement.ddl().and_then(|ddl| ddl.feed_warning(schema, version)) {
+        if let Some(warning) = statement.ddl().and_then(|ddl| ddl.feed_warning(schema)) {
             reply.warn(warning);
         }
-        if version >= ClusterVersion::V3 && bound.unguarded.iter().any(|(_, oldest)| self.is_late(*oldest)) {
+        if bound.unguarded.iter().any(|(_, oldest)| self.is_late(*oldest)) {
             reply.warn(LATE_WRITE.to_owned());
         }
     }

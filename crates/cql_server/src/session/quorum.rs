@@ -11,14 +11,13 @@ use crate::request::Parameters;
 use crate::requests::Phase;
 use crate::security::Caller;
 use cql_txn::{Prepared, Storage};
-use protocol::ClusterVersion;
 use std::rc::Rc;
 
 const UNVERIFIED: &str = "this answer from a hardened table is not verified: the driver trusted its coordinator; \
                           connect through `accordd gateway` to verify it";
 
 /// How a quorum table runs a statement with these options.
-fn form_of(prepared: &Prepared, options: QuorumOptions, is_version_3: bool) -> Result<Form, Error> {
+fn form_of(prepared: &Prepared, options: QuorumOptions) -> Result<Form, Error> {
     let is_serial = |level| matches!(level, CONSISTENCY_SERIAL | CONSISTENCY_LOCAL_SERIAL);
     if prepared.is_conditional() {
         if !is_serial(options.serial_consistency()) {
@@ -28,13 +27,9 @@ fn form_of(prepared: &Prepared, options: QuorumOptions, is_version_3: bool) -> R
         return Ok(Form::Conditional);
     }
     if is_serial(options.consistency) && !prepared.accesses().iter().any(|access| access.is_written) {
-        if !is_version_3 {
-            let message = "a serial read of a quorum table needs cluster version 3; finish the upgrade of all nodes";
-            return Err(Error::Invalid(message.into()));
-        }
         return Ok(Form::SerialRead);
     }
-    Ok(if prepared.is_logged_batch() && is_version_3 { Form::Logged } else { Form::Plain })
+    Ok(if prepared.is_logged_batch() { Form::Logged } else { Form::Plain })
 }
 
 impl Session {
@@ -96,9 +91,8 @@ impl Session {
             }
             Storage::Hardened => Ok(Some(parameters.quorum)),
             Storage::Quorum => {
-                let is_version_3 = self.server.backend().cluster_version() >= ClusterVersion::V3;
-                let form = form_of(prepared, parameters.quorum, is_version_3)?;
-                Ok(Some(QuorumOptions { form, counts_data_centres: is_version_3, ..parameters.quorum }))
+                let form = form_of(prepared, parameters.quorum)?;
+                Ok(Some(QuorumOptions { form, counts_data_centres: true, ..parameters.quorum }))
             }
         }
     }
@@ -132,25 +126,19 @@ mod tests {
     }
 
     #[test]
-    fn conditions_serial_reads_and_the_batch_log_need_cluster_version_3() {
+    fn a_batch_is_logged_and_a_serial_level_gives_a_serial_read() {
         let batch = prepared("BEGIN BATCH DELETE FROM k.t WHERE p = 1 APPLY BATCH");
-        let forms = [false, true].map(|is_version_3| form_of(&batch, QuorumOptions::default(), is_version_3));
-        assert_eq!(forms, [Ok(Form::Plain), Ok(Form::Logged)]);
+        assert_eq!(form_of(&batch, QuorumOptions::default()), Ok(Form::Logged));
 
         let select = prepared("SELECT p FROM k.t WHERE p = 1");
         let serial = QuorumOptions { consistency: CONSISTENCY_LOCAL_SERIAL, ..QuorumOptions::default() };
-        assert_eq!(form_of(&select, serial, true), Ok(Form::SerialRead));
-        assert!(form_of(&select, serial, false).unwrap_err().to_string().contains("cluster version 3"));
-
-        let conditional = prepared("DELETE FROM k.t WHERE p = 1 IF EXISTS");
-        assert_eq!(conditional.check_version(ClusterVersion::V3), Ok(()));
-        assert!(conditional.check_version(ClusterVersion::V2).unwrap_err().to_string().contains("cluster version 3"));
+        assert_eq!(form_of(&select, serial), Ok(Form::SerialRead));
     }
 
     #[test]
     fn the_serial_level_of_a_condition_is_serial() {
         let conditional = prepared("DELETE FROM k.t WHERE p = 1 IF EXISTS");
-        let form = |serial| form_of(&conditional, QuorumOptions { serial, ..QuorumOptions::default() }, true).ok();
+        let form = |serial| form_of(&conditional, QuorumOptions { serial, ..QuorumOptions::default() }).ok();
         assert_eq!([None, Some(9), Some(4)].map(form), [Some(Form::Conditional), Some(Form::Conditional), None]);
     }
 }

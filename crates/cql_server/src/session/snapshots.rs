@@ -10,7 +10,7 @@ use cql_txn::ast::Control;
 use cql_txn::roles::Rights;
 use cql_txn::{Action, Keyspace, Outcome, Prepared, Schema, Table, Value};
 use protocol::message::{SnapshotLoss, SnapshotOrigin};
-use protocol::{ClusterVersion, TableId, TxnKind};
+use protocol::{TableId, TxnKind};
 use snapshot::{Draft, Recent, Request, Response, Token};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -97,7 +97,6 @@ impl Session {
         if of_transaction.is_some() && of_page.is_some() && of_transaction != of_page {
             return Err(Error::Invalid("the paging state belongs to the snapshot of another transaction".into()));
         }
-        self.check_snapshot_version()?;
         let recent = if of_transaction.is_none() { self.recent_moment(statement, parameters) } else { None };
         let Some(token) = of_transaction.or(of_page) else {
             let named = parameters.names.as_ref().map(|names| statement.in_marker_order(names, &parameters.values));
@@ -189,15 +188,14 @@ impl Session {
         schema: &Schema,
         is_wanted: impl Fn(&Keyspace, &Table) -> bool,
     ) -> Opening {
-        let version = self.server.backend().cluster_version();
         let rights = self.snapshot_rights();
         let actor = rights.map(Rights::actor);
         let digest = u128::from_be_bytes(statement.id_with(values, actor)) as u64;
         let origin = SnapshotOrigin { role_id: actor.map(|actor| actor.id), digest, sent };
         Opening {
-            draft: Draft::new(schema, rights, is_wanted, u128::from_be_bytes(self.server.moment().random), version),
+            draft: Draft::new(schema, rights, is_wanted, u128::from_be_bytes(self.server.moment().random)),
             role: self.role_name(),
-            origin: (version >= ClusterVersion::V6).then_some(origin),
+            origin: Some(origin),
         }
     }
 
@@ -209,23 +207,12 @@ impl Session {
         self.user.as_ref().map(|user| user.rights().actor().name.clone())
     }
 
-    fn check_snapshot_version(&self) -> Result<(), Error> {
-        if self.server.backend().cluster_version() < ClusterVersion::V5 {
-            return Err(Error::Invalid(format!(
-                "a snapshot requires cluster version 5; {}",
-                ClusterVersion::HOW_TO_RAISE
-            )));
-        }
-        Ok(())
-    }
-
     pub(super) fn start_read_only(
         &self,
         statement: &Arc<Statement>,
         sent: Option<i64>,
         reply_options: ReplyOptions,
     ) -> Result<(), Error> {
-        self.check_snapshot_version()?;
         if !self.is_schema_current {
             return Err(self.stale_schema());
         }
@@ -252,7 +239,6 @@ impl Session {
             Plan::Control(Control::Start | Control::StartReadOnly) => return Err(super::interactive::already_open()),
             _ => return Err(only_reads()),
         }
-        self.check_snapshot_version()?;
         let token = token_of(state)?;
         let request = Request::Release(token.point.id);
         let reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;
@@ -273,7 +259,6 @@ impl Session {
         statement: &Arc<Statement>,
         reply_options: ReplyOptions,
     ) -> Result<(), Error> {
-        self.check_snapshot_version()?;
         let is_superuser = self.user.as_ref().is_none_or(|user| user.rights().is_superuser());
         let request = Request::Cancel(number, self.role_name().filter(|_| !is_superuser));
         let reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;

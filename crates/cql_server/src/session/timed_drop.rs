@@ -16,7 +16,7 @@ use cql_txn::{
     Action, ColumnKind, Ddl, DropStep, Outcome, Page, Paging, Prepared, Row, Schema, Storage, Table, TableChange,
     TxnResult, quote_name, schema_key,
 };
-use protocol::{ClusterVersion, TxnKind};
+use protocol::TxnKind;
 use std::rc::Rc;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
@@ -25,7 +25,6 @@ use tokio::time::timeout;
 /// The number of the consistency level at which a quorum table is scanned. A write at ONE may be on any replica.
 const ALL: u16 = 5;
 
-const NOT_CLOSED: &str = "before cluster version 5, a value that is written while this statement runs is dropped too";
 const NODE_MISSING: &str = "a node cannot be reached, and may have a newer value of the column; start that node, or \
                             remove USING TIMESTAMP to drop all values";
 
@@ -68,20 +67,17 @@ impl Session {
     pub(super) fn timed_drop(&self, prepared: &Prepared, schema: &Schema) -> Option<Box<TimedDrop>> {
         let timestamp = prepared.drop_time()?;
         let Action::Ddl(ddl) = prepared.action() else { return None };
-        // A version 1 plan cannot read the write times of elements.
-        if subject(ddl, schema).is_none() || self.server.backend().cluster_version() == ClusterVersion::V1 {
-            return None;
-        }
+        subject(ddl, schema)?;
         let server = Rc::clone(&self.server);
         Some(Box::new(TimedDrop { server, ddl: ddl.clone(), timestamp, has_closed: false }))
     }
 }
 
 impl TimedDrop {
-    /// Drops the columns, or refuses that. `txn` would drop them in one step.
-    pub(super) fn submit(mut self: Box<Self>, mut reply: Reply, txn: NewTxn) {
+    /// Drops the columns, or refuses that.
+    pub(super) fn submit(mut self: Box<Self>, mut reply: Reply) {
         drop(spawn_local(async move {
-            match self.run(&mut reply, txn).await {
+            match self.run(&mut reply).await {
                 Ok(result) => reply.deliver_result(result),
                 Err(error) => {
                     self.reopen(&mut reply).await;
@@ -91,16 +87,12 @@ impl TimedDrop {
         }));
     }
 
-    async fn run(&mut self, reply: &mut Reply, txn: NewTxn) -> Result<TxnResult, Error> {
+    async fn run(&mut self, reply: &mut Reply) -> Result<TxnResult, Error> {
         if self.server.backend().nodes().iter().any(|node| !node.is_up) {
             return Err(safe_to_retry(NODE_MISSING));
         }
         // An old migration that runs again must not stop the writes to a column that is in use.
         self.check(reply).await?;
-        if self.server.backend().cluster_version() < ClusterVersion::V5 {
-            reply.warn(NOT_CLOSED.to_owned());
-            return transact(reply, txn).await;
-        }
         self.has_closed = true;
         let scanned = self.announce(reply, DropStep::Close).await?;
         let (sender, receiver) = oneshot::channel();

@@ -47,8 +47,7 @@ type Group<T> = (Route, Vec<(Key, Query, T)>);
 impl Verifier {
     /// Whether the read may share a request. An answer in public-key mode has signatures of its own, as proofs need.
     pub fn may_share(&self, table: TableId, query: &Query) -> bool {
-        (self.has_version_3 || self.policy.needs_version_3())
-            && query.spans.len() <= SPANS_MAX
+        query.spans.len() <= SPANS_MAX
             && self.policy.rules(table).is_some_and(|rules| rules.options.mode != Mode::PublicKey)
     }
 

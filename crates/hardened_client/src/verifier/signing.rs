@@ -38,11 +38,6 @@ impl Verifier {
     /// Encodes the changes to a partition.
     pub fn prepare(&self, key: &Key, mut change: PartitionChange) -> Result<Unsigned, Refusal> {
         let options = self.policy.rules(key.table).ok_or(Refusal::UnknownTable)?.options;
-        if self.lacks_version_for(&change) {
-            return Err(Refusal::Invalid(
-                "a range deletion in a hardened table needs cluster version 3, which too few nodes confirm",
-            ));
-        }
         let open = self.policy.columns_with_elements(key.table);
         if cfg!(feature = "mutants") {
             self.damage(open, &mut change);

@@ -5,18 +5,9 @@ use backup::wire::{QuorumStep, Refusal};
 use backup::{BackupId, Stage, staging_prefix};
 use cql_server::{Answer, NewTxn, Reason};
 use cql_txn::{Outcome, decode_result};
-use protocol::ClusterVersion;
 use quorum::backups::MissingWrite;
 
-fn check_version(backups: &Backups) -> Result<(), String> {
-    if *backups.view.cluster_version.borrow() < ClusterVersion::V4 {
-        return Err("logged batches in a backup need cluster version 4; finish the upgrade of all nodes".to_owned());
-    }
-    Ok(())
-}
-
 pub(super) async fn step(backups: &Backups, id: BackupId, step: QuorumStep) -> Result<(), String> {
-    check_version(backups)?;
     backups.quorum.step_snapshot(id, step).await?;
     let current = backups.view.cluster.load().epoch();
     match step {
@@ -28,7 +19,6 @@ pub(super) async fn step(backups: &Backups, id: BackupId, step: QuorumStep) -> R
 
 /// Runs an encoded [`MissingWrite`], if its table is being restored.
 pub(super) async fn complete(backups: &Backups, id: BackupId, write: &[u8]) -> Result<(), String> {
-    check_version(backups)?;
     let write: MissingWrite = cluster::decode(write).ok_or(MALFORMED)?;
     let schema = backups.schema.current();
     let staged = schema.tables().find(|(keyspace, table)| {

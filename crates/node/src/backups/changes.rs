@@ -6,20 +6,12 @@ use backup::serve::{changes_reply, read_changes};
 use backup::wire::Reply;
 use cql_server::{Answer, NewTxn};
 use cql_txn::{Ddl, Outcome, decode_result, schema_key};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::Timestamp;
 use tokio::sync::oneshot;
 use tracing::info;
 
-fn check_version(backups: &Backups) -> Result<(), String> {
-    if *backups.view.cluster_version.borrow() < ClusterVersion::V3 {
-        return Err("a continuous backup needs cluster version 3; finish the upgrade of all nodes first".to_owned());
-    }
-    Ok(())
-}
-
 /// Returns once the nodes that are up have the setting.
 pub(super) async fn capture(backups: &Backups, is_on: bool) -> Result<(), String> {
-    check_version(backups)?;
     let txn = NewTxn::write(vec![schema_key(backups.schema.current().largest_group)], Ddl::capture_all(is_on));
     let (answered, answer) = oneshot::channel();
     backups.worker.submit(txn, move |answer, _| drop(answered.send(answer)));
@@ -43,7 +35,6 @@ pub(super) async fn read(
     from: Option<Timestamp>,
     known_roles: u64,
 ) -> Result<Reply, String> {
-    check_version(backups)?;
     let result = crate::feeds::run(&backups.feeds, read_changes(groups, from, backups.view.time.now().mono)).await;
     let catalog = backups.view.security.access.as_ref().map(|access| access.roles.catalog());
     let seen_at = backups.topology.clock.read(backups.view.time.now());

@@ -83,7 +83,7 @@ impl HardenedBackups {
     pub(crate) fn relay(self: Rc<Self>, request: Vec<u8>, caller: Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
         spawn_local(async move {
             let output_max = self.config.client_port.output_max;
-            let terms = Terms { security: &self.security, version: ClusterVersion::LATEST, output_max };
+            let terms = Terms { security: &self.security, output_max };
             answer(self.intake.answer(terms, request, &caller, async |request, _| self.serve(request).await).await);
         });
     }

@@ -2,7 +2,7 @@
 
 use super::large_replies::{self, LargeReplies};
 use super::{MALFORMED, off_thread};
-use backup::older_commands::{self, Commands};
+use backup::command_version;
 use backup::pieces::{self, Assemblies};
 use backup::wire::{PREFIX, Refusal, Reply, Request};
 use cql_server::{Caller, Security};
@@ -17,7 +17,6 @@ const REQUESTS_MAX: usize = 16;
 #[derive(Clone, Copy)]
 pub(super) struct Terms<'a> {
     pub(super) security: &'a Security,
-    pub(super) version: ClusterVersion,
     /// `[client_port] output_max`
     pub(super) output_max: u64,
 }
@@ -27,7 +26,6 @@ pub(super) struct Terms<'a> {
 pub(super) struct Intake {
     /// Each request in progress holds a clone.
     serving: Rc<()>,
-    commands: RefCell<Commands>,
     assembly: RefCell<Assemblies>,
     large_replies: LargeReplies,
 }
@@ -44,23 +42,20 @@ impl Intake {
         let reply = self.admit(terms, request, caller, serve).await;
         let encoded = off_thread(move || Ok(cluster::encode(&[], &reply))).await.unwrap_or_default();
         if large_replies::is_too_large(&encoded, terms.output_max) {
-            return cluster::encode(&[], &self.first_piece(terms, caller.connection, encoded).await);
+            return cluster::encode(&[], &self.first_piece(caller.connection, encoded).await);
         }
         encoded
     }
 
     /// Begins to send an encoded answer in pieces.
-    async fn first_piece(&self, terms: Terms<'_>, connection: u64, encoded: Vec<u8>) -> Result<Reply, String> {
-        if terms.version < ClusterVersion::V4 {
-            return Err("a row exceeds 64 MiB or [client_port] output_max, which needs cluster version 4".to_owned());
-        }
+    async fn first_piece(&self, connection: u64, encoded: Vec<u8>) -> Result<Reply, String> {
         let pieces = off_thread(move || Ok(pieces::split(&encoded).collect())).await?;
         self.large_replies.begin(connection, pieces)
     }
 
     async fn admit(
         &self,
-        Terms { security, version, .. }: Terms<'_>,
+        Terms { security, .. }: Terms<'_>,
         request: Vec<u8>,
         caller: &Caller,
         serve: impl AsyncFnOnce(Request, ClusterVersion) -> Result<Reply, String>,
@@ -73,9 +68,7 @@ impl Intake {
         if Rc::strong_count(&serving) > REQUESTS_MAX + 1 {
             return Err(format!("the node serves at most {REQUESTS_MAX} backup requests at once"));
         }
-        if version < ClusterVersion::V2 {
-            return Err("backups need cluster version 2; start or upgrade all nodes first".to_owned());
-        }
+        let supported = command_version::supported_by(caller.driver_name().as_deref())?;
         let mut request = decode(request).await?;
         if let Request::Piece(piece) = &request {
             let whole = self.assembly.borrow_mut().add(piece)?;
@@ -86,9 +79,7 @@ impl Intake {
             return self.large_replies.next(caller.connection);
         }
         let operation = operation_of(&request);
-        let driver_name = caller.driver_name();
-        let supported = self.commands.borrow_mut().observe(caller.connection, driver_name.as_deref(), &request);
-        let reply = serve(request, supported).await.and_then(|reply| older_commands::if_readable(reply, supported));
+        let reply = serve(request, supported).await;
         if let Some(operation) = operation {
             security.audit_operation(caller, &operation, reply.as_ref().err().map(String::as_str));
         }

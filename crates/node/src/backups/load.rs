@@ -1,14 +1,14 @@
 //! A node's part in a restore: it takes entries, remembers how far it has come, and installs schemas.
 
 use super::{Backups, STOPPING, off_thread};
-use backup::serve::{check_load, installed};
+use backup::serve::check_load;
 use backup::wire::{Mark, Refusal};
 use backup::{BackupId, Stage};
 use cluster::Proposal;
 use cql_server::{Answer, NewTxn};
 use cql_txn::Schema;
 use cql_txn::roles::Catalog;
-use protocol::{ClusterVersion, Entry, Hlc, Key};
+use protocol::{Entry, Hlc, Key};
 use tokio::sync::oneshot;
 use tracing::info;
 
@@ -31,7 +31,7 @@ pub(super) async fn advance(backups: &Backups, id: BackupId, point: Hlc) -> Resu
     if mark.is_none_or(|mark| mark.backup != id) {
         return Err(format!("the node is not restoring backup {id}"));
     }
-    if *backups.view.cluster_version.borrow() < ClusterVersion::V3 || clock.is_held() {
+    if clock.is_held() {
         return Err("the node does not keep the cluster time yet".to_owned());
     }
     if point > POINT_MAX {
@@ -70,21 +70,6 @@ pub(super) async fn install(backups: &Backups, schema: &[u8], roles: &[u8]) -> R
     if schema.largest_group != backups.view.cluster.load().metadata.group {
         return Err("the schema is for another cluster".to_owned());
     }
-    if roles.as_ref().is_some_and(Catalog::needs_version_4)
-        && *backups.view.cluster_version.borrow() < ClusterVersion::V4
-    {
-        return Err("the backup's roles need cluster version 4; upgrade all nodes, or pass --skip-roles".to_owned());
-    }
-    if roles.as_ref().is_some_and(Catalog::needs_version_5)
-        && *backups.view.cluster_version.borrow() < ClusterVersion::V5
-    {
-        return Err(format!(
-            "the backup's roles need cluster version 5; pass --skip-roles, or {}",
-            ClusterVersion::HOW_TO_RAISE
-        ));
-    }
-    backup::serve::check_table_features(&schema, *backups.view.cluster_version.borrow())?;
-    let schema = installed(schema, &backups.schema.current());
     let drops = cluster::AwaitedDrops::between(&backups.schema.current(), &schema);
     let Proposal { keys, body } = Proposal::install(&schema, roles.as_ref());
     let txn = NewTxn::write(keys, body);

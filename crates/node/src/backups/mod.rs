@@ -63,8 +63,7 @@ pub(crate) fn relay(
     spawn_local(async move {
         let Some(backups) = backups else { return answer(cluster::encode(&[], &Err::<Reply, _>(STOPPING))) };
         let view = &backups.view;
-        let version = *view.cluster_version.borrow();
-        let terms = Terms { security: &view.security, version, output_max: view.config.client_port.output_max };
+        let terms = Terms { security: &view.security, output_max: view.config.client_port.output_max };
         let serve = async |request, supported| serve(&backups, request, supported).await;
         answer(backups.pins.intake.answer(terms, request, &caller, serve).await);
     });
@@ -139,10 +138,10 @@ async fn serve(backups: &Rc<Backups>, request: Request, supported: ClusterVersio
     }
 }
 
-/// A cluster that has had no epoch at version 5 gets its identity now.
+/// A cluster whose metadata lacks it gets its identity now.
 async fn identity(backups: &Backups) -> Result<Reply, String> {
     let known = || backups.view.cluster.load().metadata.identity;
-    if known().is_none() && *backups.view.cluster_version.borrow() >= ClusterVersion::V5 {
+    if known().is_none() {
         backups.topology.change(cluster::Change::Identify(Hlc(backups.view.time.now().wall.0))).await?;
     }
     known().map(Reply::Identity).ok_or_else(|| "the node does not know the cluster's identity yet".to_owned())

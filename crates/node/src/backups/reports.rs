@@ -4,7 +4,7 @@ use super::{Backups, off_thread};
 use crate::health::capture::{CaptureFacts, CaptureRecord};
 use backup::BackupId;
 use backup::wire::CaptureReport;
-use protocol::{ClusterVersion, Hlc};
+use protocol::Hlc;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -13,9 +13,8 @@ use tracing::{debug, warn};
 /// The record is written at most this often.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Below cluster version 4 no command can report, so its silence means nothing.
 fn expects_reports(backups: &Backups) -> bool {
-    backups.schema.current().feed.captures_all && *backups.view.cluster_version.borrow() >= ClusterVersion::V4
+    backups.schema.current().feed.captures_all
 }
 
 fn now(backups: &Backups) -> Hlc {
@@ -27,7 +26,7 @@ pub(super) fn take(backups: &Backups, location: Option<(BackupId, String)>, repo
         let now = now(backups);
         let mut record = backups.health.capture.borrow_mut();
         let record = record.get_or_insert_with(|| CaptureRecord::new(now));
-        match location.filter(|_| *backups.view.cluster_version.borrow() >= ClusterVersion::V5) {
+        match location {
             Some((id, name)) => record.hear_of(id, &name, report, now),
             None => record.hear(report, now),
         }

@@ -5,7 +5,7 @@ use crate::health::verdict::Facts;
 use crate::topology::Files;
 use check::wire::PREFIX;
 use check::{Check, Limits, Record, Report};
-use protocol::{ClusterVersion, Micros};
+use protocol::Micros;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -49,7 +49,7 @@ pub(crate) async fn keep_record(checks: Rc<Checks>, files: Files) {
     loop {
         sleep(POLL).await;
         let record = checks.record.borrow().clone();
-        if record == Record::default() || *checks.view.cluster_version.borrow() < ClusterVersion::V5 {
+        if record == Record::default() {
             continue;
         }
         let message = cluster::encode(&PREFIX, &record);

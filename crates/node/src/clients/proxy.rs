@@ -27,6 +27,7 @@ const CONGESTED_BYTES: usize = 4 << 20;
 pub(super) struct NodeProxy {
     view: Arc<ClusterView>,
     workers: Arc<Workers>,
+    admission: Arc<crate::peers::admission::Admission>,
     claims: Arc<ClaimService>,
     log: Arc<NodeLog>,
     index: usize,
@@ -51,6 +52,7 @@ impl NodeProxy {
         Self {
             view: Arc::clone(&parts.view),
             workers: Arc::clone(&parts.workers),
+            admission: Arc::clone(&parts.admission),
             claims: Arc::clone(&parts.claims),
             log: Arc::clone(&parts.log),
             index,
@@ -228,8 +230,12 @@ impl Backend for NodeProxy {
         Some((reason(&why), why.to_string()))
     }
 
+    fn awaits_founding(&self) -> bool {
+        self.admission.awaits_founding()
+    }
+
     fn takes_allowances(&self) -> bool {
-        self.cluster_version() >= ClusterVersion::V4
+        true
     }
 
     fn is_congested(&self) -> bool {

@@ -185,10 +185,7 @@ impl Counters {
 
     pub(crate) fn note(&self, note: Note) {
         *self.notes.borrow_mut().entry(note).or_default() += 1;
-        if !matches!(
-            note,
-            Note::PathTaken(_) | Note::Bundle | Note::Bundled | Note::EarlyRead | Note::NearRead
-        ) {
+        if !matches!(note, Note::PathTaken(_) | Note::Bundle | Note::Bundled | Note::EarlyRead | Note::NearRead) {
             debug!(?note, "coordination");
         }
     }

@@ -9,7 +9,7 @@ pub use expiry::{Expiries, NOTICE_SECONDS};
 
 use crate::lock::lock;
 use auth::{Identity, PublicKeys};
-use protocol::{Bytes, ClusterVersion, NodeId, NodeSet};
+use protocol::{Bytes, NodeId, NodeSet};
 use quorum::hardened::Policy;
 use quorum::hardened::identity_report::{PREFIX, Reply, Report};
 use std::path::{Path, PathBuf};
@@ -65,11 +65,7 @@ impl Identities {
         identities.iter().filter(differs).map(|identity| NodeId(identity.id())).collect()
     }
 
-    /// `version` is `None` on a node that serves only hardened tables.
-    pub(crate) fn answer(&self, request: &[u8], version: Option<ClusterVersion>, has_policy: bool) -> Reply {
-        if version.is_some_and(|version| version < ClusterVersion::V5) {
-            return Err(format!("`accordd keys` needs cluster version 5; {}", ClusterVersion::HOW_TO_RAISE));
-        }
+    pub(crate) fn answer(&self, request: &[u8], has_policy: bool) -> Reply {
         let parts = request.strip_prefix(&PREFIX).and_then(|rest| rest.split_first_chunk::<16>());
         let (nonce, records) = parts.ok_or("the request is malformed")?;
         let ring = self.endpoint.ring();

@@ -3,7 +3,7 @@
 use super::sources::Sources;
 use crate::health::notice;
 use crate::health::verdict::{Condition, Verdict};
-use protocol::{ClusterVersion, Epoch, Micros};
+use protocol::{Epoch, Micros};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -74,7 +74,7 @@ impl Watch {
 
     fn tell_peers(&mut self, sources: &Sources, is_refusing: bool) {
         let was_refusing = std::mem::replace(&mut self.was_refusing, is_refusing);
-        if (is_refusing || was_refusing) && *sources.view.cluster_version.borrow() >= ClusterVersion::V3 {
+        if is_refusing || was_refusing {
             for link in sources.view.links.all().values() {
                 // The next notice makes up for a lost one, and a notice that is not withdrawn expires.
                 let _ = link.try_send(&notice(is_refusing));

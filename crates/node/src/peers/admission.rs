@@ -89,12 +89,7 @@ impl Admission {
         durability: watch::Receiver<Durability>,
         metadata: NodeMetadata,
     ) -> Result<Arc<Self>, Error> {
-        let config = AdmissionConfig {
-            node: setup.id,
-            run: crate::entropy::number()?,
-            run_start: log.appended().0,
-            max_clock_skew: setup.config.max_clock_skew(),
-        };
+        let config = AdmissionConfig { node: setup.id, run: crate::entropy::number()?, run_start: log.appended().0 };
         let mut machine = NodeAdmission::new(config, metadata.clone());
         machine.hold(setup.config.held_version());
         if *machine.metadata() != metadata {
@@ -158,6 +153,12 @@ impl Admission {
     /// See [`NodeAdmission::supported`].
     pub(crate) fn supported_version(&self) -> ClusterVersion {
         lock(&self.machine).supported()
+    }
+
+    /// Whether this node is a founder that its peers have not admitted yet.
+    pub(crate) fn awaits_founding(&self) -> bool {
+        let machine = lock(&self.machine);
+        machine.is_new() && machine.metadata().epoch == 1
     }
 
     /// The cluster version that a build needs to open this node's journal.
@@ -247,7 +248,7 @@ impl Admission {
     /// Journals the peers' watermarks if they may cover new votes, unless disk space is low.
     pub(crate) fn write_watermarks(&self) -> Result<(), String> {
         let machine = lock(&self.machine);
-        if machine.may_write_watermarks(self.log.space()) && self.has_new_messages.swap(false, Ordering::Relaxed) {
+        if self.log.space() == cluster::JournalSpace::Ample && self.has_new_messages.swap(false, Ordering::Relaxed) {
             self.log.append_metadata(&machine.metadata().watermarks_only())?;
         }
         Ok(())

@@ -9,7 +9,7 @@ use crate::lock::lock;
 use actix::{Actor, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwap;
 use cql_txn::Schema;
-use protocol::{Budget, ClusterVersion, Epoch, NodeSet, Now, TableId};
+use protocol::{Budget, Epoch, NodeSet, Now, TableId};
 use quorum::{Done, Effect, Format, Input, Node, Page, Sealed};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -46,8 +46,6 @@ pub(super) struct QuorumActor {
     live: NodeSet,
     /// See [`QuorumService::cut_off`].
     pub(super) cut_off: NodeSet,
-    /// The connected peers whose builds do not support cluster version 3.
-    older: NodeSet,
     /// The schema that Accord stores, and the version that the machine has.
     schema: Option<(Arc<ArcSwap<Schema>>, Option<u64>)>,
     /// Coordinators with an older epoch may not know the replicas that a shard has now.
@@ -58,8 +56,6 @@ pub(super) struct QuorumActor {
     /// The responses to sign or verify. The machine limits their number.
     signatures: VecDeque<Box<dyn FnOnce() -> Input + Send>>,
     is_computing: bool,
-    /// Whether the machine reserves memory for reads, which needs cluster version 4.
-    limits_reads: bool,
     gathering: Arc<Semaphore>,
     jobs: Vec<Job>,
     effects: Vec<Effect>,
@@ -87,14 +83,12 @@ impl QuorumActor {
             first,
             live: NodeSet::new(),
             cut_off: NodeSet::new(),
-            older: NodeSet::new(),
             schema: schema.map(|schema| (schema, None)),
             oldest_epoch: Epoch::default(),
             policy_epoch: None,
             parts: [None, None],
             signatures: VecDeque::new(),
             is_computing: false,
-            limits_reads: false,
             gathering: Arc::new(Semaphore::new(GATHERING_MAX)),
             jobs: Vec::new(),
             effects: Vec::new(),
@@ -103,6 +97,8 @@ impl QuorumActor {
             budget: Budget::default(),
             is_stopped: false,
         };
+        let read_memory = actor.stores.setup.config.client_port.in_flight_memory_max as usize;
+        actor.machine.set_read_memory(Some(read_memory / actor.inboxes.slices.count()));
         actor.follow_policy();
         if let Some(first) = &mut actor.first {
             first.end_turn(&actor.machine);
@@ -158,29 +154,13 @@ impl QuorumActor {
         }
     }
 
-    /// The change of the peers with older builds, if there is one.
-    fn build_changes(&mut self) -> Option<Input> {
-        let is_older = |version: u8| ClusterVersion::at_most(version) < ClusterVersion::V3;
-        let links = self.service.links.all();
-        let older = links.iter().filter(|(_, link)| link.supported_version().is_some_and(is_older));
-        let older: NodeSet = older.map(|(node, _)| *node).collect();
-        (std::mem::replace(&mut self.older, older) != self.older).then(|| Input::Older(self.older.clone()))
-    }
-
     /// The changes of the links and of the schema since the last turn.
     fn view_changes(&mut self) -> Vec<Input> {
         let mut changes = Vec::new();
         let links = self.service.links.all();
         let connected = links.iter().filter(|(_, link)| link.reaches_quorum_tables()).map(|(node, _)| *node);
         let live: NodeSet = connected.filter(|node| !self.cut_off.contains(*node)).collect();
-        if live != self.live || !self.limits_reads {
-            self.limits_reads = links.iter().all(|(node, link)| !live.contains(*node) || link.has_version_4());
-            let bytes =
-                self.stores.setup.config.client_port.in_flight_memory_max as usize / self.inboxes.slices.count();
-            self.machine.set_read_memory(self.limits_reads.then_some(bytes));
-        }
         if live != self.live {
-            changes.extend(self.build_changes());
             changes.push(Input::Live(live.clone()));
             self.live = live;
         }
@@ -193,12 +173,6 @@ impl QuorumActor {
             if let Some(first) = &self.first {
                 first.drop_tables();
             }
-        }
-        // Version 2 is activated only when no member can go back to a build without it.
-        let has_version_1_peer = || links.iter().any(|(_, link)| link.supported_version() == Some(1));
-        if self.service.is_version_1.get() && has_version_1_peer() {
-            self.service.is_version_1.set(false);
-            changes.push(Input::NeverWritten);
         }
         changes
     }
@@ -423,9 +397,7 @@ impl QuorumActor {
     }
 
     fn every_second(&mut self, ctx: &mut Context<Self>) {
-        // A peer of the first release is never among the live ones.
-        let changed = self.build_changes();
-        self.turn(changed.into_iter().chain([Input::Tick]), ctx);
+        self.turn([Input::Tick], ctx);
         if let Some(first) = self.first.as_mut().filter(|_| !self.is_stopped) {
             first.every_second(&self.machine);
         }

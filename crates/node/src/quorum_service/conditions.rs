@@ -15,8 +15,6 @@ type Answered = Box<dyn FnOnce(Result<Blob, conditions::Error>)>;
 
 /// What quorum tables need of Accord.
 pub(crate) trait Transactor {
-    fn cluster_version(&self) -> protocol::ClusterVersion;
-
     /// Calls `answer` once with the outcome of `txn`, unless the node stops first.
     fn coordinate(self: Rc<Self>, txn: NewTxn, answer: Box<dyn FnOnce(Answer)>);
 }

@@ -99,7 +99,7 @@ impl QuorumService {
     fn tell_peer(&self, peer: NodeId, notice: &Message) {
         let mut bytes = Vec::new();
         notice.encode(&mut bytes);
-        // Before cluster version 4, or if the link has no space for these few bytes, the request times out.
-        self.links.with(peer, |link| link.has_version_4() && link.send_or_hold(&bytes).is_ok());
+        // If the link has no space for these few bytes, the request times out.
+        self.links.with(peer, |link| link.send_or_hold(&bytes).is_ok());
     }
 }

@@ -112,7 +112,7 @@ impl FirstWorker {
             }
             Effect::Refilled { is_hardened, doubtful } => self.on_refilled(usize::from(is_hardened), &doubtful),
             Effect::SaveHint(to, hint) => {
-                let needs_file = hint.len() > hint_files::INLINE_BYTES_MAX && self.service.has_version_4();
+                let needs_file = hint.len() > hint_files::INLINE_BYTES_MAX;
                 self.side.save_hint(to, hint, needs_file);
             }
             Effect::LoadHints(to) => {

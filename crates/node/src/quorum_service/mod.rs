@@ -198,8 +198,6 @@ pub(crate) struct QuorumService {
     policy_members: RefCell<protocol::NodeSet>,
     /// The move for which this node has the rows of all quorum tables, and the version of the schema that lists them.
     streamed: Cell<Option<(protocol::Epoch, u64)>>,
-    /// Whether cluster version 1 was active when a quorum last confirmed the schema.
-    is_version_1: Cell<bool>,
     version: Cell<Option<protocol::ClusterVersion>>,
     /// What the node's refill, and its part in a move, wait for.
     refill_wait: RefCell<Option<String>>,
@@ -283,8 +281,7 @@ impl QuorumService {
     }
 
     /// Call it once a quorum has confirmed that the node's schema is current.
-    pub(crate) fn on_schema_confirmed(&self, active: protocol::ClusterVersion) {
-        self.is_version_1.set(active == protocol::ClusterVersion::V1);
+    pub(crate) fn on_schema_confirmed(&self) {
         self.push(Input::SchemaConfirmed);
     }
 
@@ -293,17 +290,6 @@ impl QuorumService {
         if self.version.replace(Some(active)) != Some(active) {
             self.push(Input::Version(active));
         }
-    }
-
-    /// Like [`Self::follow_version`] on a node that serves only hardened tables, which stores no format of that version.
-    pub(crate) fn attest_to(&self, version: protocol::ClusterVersion) {
-        self.push(Input::Version(version));
-    }
-
-    /// Whether the formats of cluster version 4 may be stored.
-    fn has_version_4(&self) -> bool {
-        let active = self.worker.get().and_then(Weak::upgrade).map(|worker| worker.cluster_version());
-        active.or(self.version.get()) >= Some(protocol::ClusterVersion::V4)
     }
 
     /// Why the node is not ready, while it may lack rows of quorum or hardened tables that it has acknowledged.
@@ -387,7 +373,7 @@ impl QuorumService {
     /// Serves a request of a verifying client or an administrator.
     pub(crate) fn relay(&self, request: Vec<u8>, caller: &Caller, answer: impl FnOnce(Vec<u8>) + 'static) {
         if request.first() == quorum::hardened::identity_report::PREFIX.first() {
-            let reply = self.identities.answer(&request, self.version.get(), has_policy(&self.data_dir));
+            let reply = self.identities.answer(&request, has_policy(&self.data_dir));
             return answer(cluster::encode(&[], &reply));
         }
         if let Some(why) = self.row_limit.refusal_to_relay(&self.hardened, &request) {

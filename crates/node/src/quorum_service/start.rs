@@ -140,7 +140,6 @@ impl QuorumWorker {
             policy_members: RefCell::default(),
             file_state: RefCell::default(),
             streamed: Cell::default(),
-            is_version_1: Cell::new(false),
             version: Cell::new(None),
             refill_wait: RefCell::default(),
             move_wait: RefCell::default(),

@@ -3,11 +3,8 @@
 //! A DDL statement is a transaction on the schema key. The agent in `topology` decides when the nodes agree on a version.
 
 use super::staleness::Staleness;
-use crate::schema::version1::SchemaAgreement;
 use arc_swap::ArcSwap;
-use cql_txn::{Schema, schema_key};
-use protocol::message::Message;
-use protocol::{NodeId, NodeSet};
+use cql_txn::Schema;
 use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -18,7 +15,6 @@ pub(crate) type RefreshCallback = Box<dyn FnOnce(bool)>;
 
 /// The current schema, and the requests that wait for a version or a refresh.
 pub(crate) struct SchemaBoard {
-    pub(crate) agreement_v1: SchemaAgreement,
     current: Arc<ArcSwap<Schema>>,
     on_change: OnceCell<Box<dyn Fn()>>,
     waiters: VersionWaiters,
@@ -31,9 +27,8 @@ pub(crate) struct SchemaBoard {
 }
 
 impl SchemaBoard {
-    pub(crate) fn new(node: NodeId, schema: Arc<Schema>) -> Self {
+    pub(crate) fn new(schema: Arc<Schema>) -> Self {
         Self {
-            agreement_v1: SchemaAgreement::new(node, schema_key(schema.largest_group)),
             current: Arc::new(ArcSwap::new(schema)),
             on_change: OnceCell::new(),
             waiters: VersionWaiters::default(),
@@ -110,11 +105,9 @@ impl SchemaBoard {
         self.waiters.add(version, known);
     }
 
-    /// Completes the requests that wait for a version. Returns the messages to send. Call it periodically.
-    pub(crate) fn poll(&self, is_live: impl Fn(NodeId) -> bool) -> Vec<(NodeSet, Message)> {
-        let version = self.current().version;
-        self.waiters.complete(version);
-        self.agreement_v1.poll(version, is_live)
+    /// Completes the requests that wait for a version. Call it periodically.
+    pub(crate) fn poll(&self) {
+        self.waiters.complete(self.current().version);
     }
 }
 
@@ -146,83 +139,14 @@ impl VersionWaiters {
 mod tests {
     use super::*;
 
-    use protocol::TxnId;
-    use protocol::message::{Apply, ApplyReply};
-    use protocol::message::{ApplyOutcome, Reply, ReplyVerb, Request, Verb};
-    use protocol::{Ballot, Deps, Epoch, Hlc, Participants, Scope, Timestamp, TxnShape};
-    use std::cell::Cell;
-    use std::rc::Rc;
-
     fn board() -> SchemaBoard {
-        SchemaBoard::new(NodeId(1), schema_of(0))
-    }
-
-    fn id() -> TxnId {
-        TxnId::new(Epoch(1), Hlc(5), NodeId(1), TxnShape::default())
-    }
-
-    fn apply(board: &SchemaBoard) -> Request {
-        let apply = Apply {
-            ballot: Ballot::ZERO,
-            execute_at: Timestamp::NONE,
-            deps: Deps::NONE,
-            outcome: Arc::default(),
-            txn: None,
-            omitted: None,
-        };
-        let scope = Scope::Part(Participants::of_keys(vec![schema_key(board.current().largest_group)]));
-        Request { txn_id: id(), scope, verb: Verb::Apply(apply) }
+        SchemaBoard::new(schema_of(0))
     }
 
     fn schema_of(version: u64) -> Arc<Schema> {
         let mut schema = Schema::new(3);
         schema.version = version;
         Arc::new(schema)
-    }
-
-    #[test]
-    fn a_version_is_agreed_once_applied_locally_and_at_every_connected_peer() {
-        let board = board();
-        let to = [1, 2, 3].into_iter().map(NodeId).collect();
-        board.agreement_v1.applies.on_request(&to, &apply(&board));
-        let agreed = Rc::new(Cell::new(false));
-        let told = Rc::clone(&agreed);
-        board.agreement_v1.when_agreed(1, Box::new(move || told.set(true)));
-        let known = Rc::new(Cell::new(false));
-        let told = Rc::clone(&known);
-        board.when_known(1, Box::new(move || told.set(true)));
-        let is_live = |node: NodeId| node != NodeId(3);
-        board.publish(schema_of(1));
-        board.poll(is_live);
-        assert!(known.get() && !agreed.get(), "node 2 has not answered");
-        let reply = |outcome| {
-            let verb = ReplyVerb::ApplyReply(ApplyReply { outcome, race: false });
-            Reply { txn_id: id(), ballot: Ballot::ZERO, verb }
-        };
-        board.agreement_v1.applies.on_reply(NodeId(2), &reply(ApplyOutcome::Insufficient));
-        board.poll(is_live);
-        assert!(!agreed.get(), "node 2 could not apply it");
-        board.agreement_v1.applies.on_reply(NodeId(2), &reply(ApplyOutcome::Stored));
-        let node_2 = [NodeId(2)].into_iter().collect();
-        assert_eq!(board.poll(is_live), [(node_2, Message::Request(apply(&board)))], "Apply is resent");
-        assert!(!agreed.get() && board.poll(is_live).is_empty(), "Apply is resent once per reply");
-        board.agreement_v1.applies.on_reply(NodeId(2), &reply(ApplyOutcome::Applied));
-        board.poll(is_live);
-        assert!(agreed.get());
-    }
-
-    #[test]
-    fn a_waiter_for_a_later_version_keeps_waiting() {
-        let board = board();
-        let agreed = Rc::new(Cell::new(false));
-        let told = Rc::clone(&agreed);
-        board.agreement_v1.when_agreed(2, Box::new(move || told.set(true)));
-        board.publish(schema_of(1));
-        board.poll(|_| true);
-        assert!(!agreed.get());
-        board.publish(schema_of(2));
-        board.poll(|_| true);
-        assert!(agreed.get());
     }
 
     #[test]

@@ -2,4 +2,3 @@
 
 pub(super) mod board;
 pub(super) mod staleness;
-pub(super) mod version1;

@@ -116,6 +116,9 @@ impl NodeBase {
         for port in ports {
             port.check_available(&config, id).await?;
         }
+        if replayed.is_below_floor {
+            super::migration::check(setup, &cluster).await?;
+        }
         // Without the file, the next start would take the journal for that of a founder.
         if is_fetched {
             store_cluster(&setup.data_dir, &cluster)?;
@@ -139,7 +142,7 @@ impl NodeBase {
             id,
             time,
             cluster: Arc::clone(&stored.cluster),
-            schema: Rc::new(SchemaBoard::new(id, Arc::clone(&stored.schema))),
+            schema: Rc::new(SchemaBoard::new(Arc::clone(&stored.schema))),
             topology: TopologyService::new(config.agent_config(id), stored, time, Arc::clone(clock)),
             config,
             clocks,

@@ -9,7 +9,6 @@ use access::{AnonymousVerdict, ClusterRoles, LOGINS_ARE_MISSING};
 use cql_server::{Answer, NewTxn};
 use cql_txn::roles::{Command, roles_key};
 use cql_txn::{Outcome, TxnResult, decode_result};
-use protocol::ClusterVersion;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -36,7 +35,8 @@ async fn read(services: &NodeServices) -> bool {
     if security.access.is_some() || security.anonymous.roles() == ClusterRoles::Present {
         return true;
     }
-    if *services.view.cluster_version.borrow() == ClusterVersion::V1 {
+    // A founder that has never voted has seen no role, and cannot ask before it is admitted.
+    if services.admission.awaits_founding() {
         security.anonymous.learn(ClusterRoles::Absent);
         return true;
     }

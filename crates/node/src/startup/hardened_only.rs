@@ -27,7 +27,6 @@ use cql_txn::Schema;
 use journal::DirLock;
 use protocol::message::ListKeys;
 use protocol::{ClusterVersion, NodeId};
-use quorum::hardened::faults_tolerated;
 use settings::Config;
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -38,7 +37,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{error, info};
 use transport::{Batch, Candidate, Inbound, Introduction, Profile, Refusal, Versions};
 
@@ -46,8 +45,6 @@ use transport::{Batch, Candidate, Inbound, Introduction, Profile, Refusal, Versi
 const REASON_VARIABLE: &str = "ACCORDD_FALLBACK_REASON";
 
 const ONLY_HARDENED: &str = "this node serves only hardened tables";
-
-const VERSION_POLL_PERIOD: Duration = Duration::from_millis(25);
 
 /// The program and the data directory of the node that this process runs.
 static ARMED: Mutex<Option<(PathBuf, PathBuf)>> = Mutex::new(None);
@@ -145,9 +142,7 @@ impl HardenedOnly {
         let detection = Rc::new(Detection::new(id));
         let links = dialler.links.clone();
         let runtimes = threads.runtimes.clone();
-        if config.quorum.hardened_only && config.held_version().is_none_or(|held| held >= ClusterVersion::V6) {
-            spawn_local(attest_version_6(Rc::clone(&service), links.clone(), config.cluster.nodes.len()));
-        }
+        service.follow_version(ClusterVersion::FLOOR);
         spawn_local(probing::run_hardened_only(Rc::clone(&service), Rc::clone(&detection), links.clone(), runtimes));
         let handler = Handler { service: Rc::clone(&service), links, detection: Rc::clone(&detection) };
         spawn_local(async move { listener.run(handler).await });
@@ -211,15 +206,6 @@ impl HardenedOnly {
         let is_drained = timeout(self.drain.get(), self.serving).await.is_ok();
         self.backend.service.close().await.map(|()| is_drained)
     }
-}
-
-/// Such a node has no cluster version. Once all but f of its `count` nodes run a build with version 6, it attests to that.
-async fn attest_version_6(service: Rc<QuorumService>, links: Links, count: usize) {
-    let upgraded = || 1 + links.all().values().filter(|link| link.has_version(ClusterVersion::V6 as u8)).count();
-    while upgraded() < count - faults_tolerated(count) {
-        sleep(VERSION_POLL_PERIOD).await;
-    }
-    service.attest_to(ClusterVersion::V6);
 }
 
 impl Inbound for Handler {

@@ -29,12 +29,9 @@ impl Import {
     }
 
     pub(super) async fn add(&mut self, copied: Vec<Copied>) -> Result<(), Error> {
-        for copied in copied {
-            let (key, entries) = copied.into_entries(&LANGUAGE).map_err(failed)?;
-            for entry in &entries {
-                self.buffer.merge(&LANGUAGE, &key, entry).map_err(failed)?;
-                self.bytes += (entry.0.len() + entry.1.len()) as u64;
-            }
+        for (key, entry) in copied {
+            self.buffer.merge(&LANGUAGE, &key, &entry).map_err(failed)?;
+            self.bytes += (entry.0.len() + entry.1.len()) as u64;
             self.partitions += u64::from(self.last.as_ref() != Some(&key));
             self.last = Some(key);
         }

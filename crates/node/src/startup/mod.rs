@@ -7,6 +7,7 @@ pub(super) mod hardened_only;
 mod import;
 mod key_reload;
 pub(super) mod local;
+mod migration;
 mod ports;
 mod probing;
 pub(super) mod rebuild;

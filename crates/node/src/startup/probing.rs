@@ -9,7 +9,7 @@ use crate::quorum_service::QuorumService;
 use crate::workers::{Clients, Services as _, ToWorker};
 use cluster::detector::{Local, Operations, Probe, TICK};
 use journal::{Stopwatch, Timings};
-use protocol::{ClusterVersion, Micros, NodeId, NodeSet, Suspicions};
+use protocol::{Micros, NodeId, NodeSet, Suspicions};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,15 +70,14 @@ pub(super) async fn run_hardened_only(
     others: Vec<Handle>,
 ) {
     let pings = Pings::new(others.len());
-    let version = ClusterVersion::V5;
     // Nodes that run Accord exchange no probes with this one.
-    let sends_probes = |link: &transport::Link| link.has_version(version as u8) && link.connected_to().is_none();
+    let sends_probes = |link: &transport::Link| link.reaches_quorum_tables() && link.connected_to().is_none();
     let mut suspicions = Suspicions::default();
     for phase in (0..TICKS_PER_PING).cycle() {
         let peers: NodeSet = links.all().iter().filter(|(_, link)| sends_probes(link)).map(|(node, _)| *node).collect();
         let (syncs, reads) = service.disk_timings();
         let local = Local { syncs: operations(syncs), reads: operations(reads), workers: operations(pings.timings()) };
-        let probes = detection.detector().tick(service.clock.now().mono, version, &peers, &peers, local);
+        let probes = detection.detector().tick(service.clock.now().mono, &peers, &peers, local);
         send(&links, probes);
         detection.publish_hang();
         let latest = detection.detector().suspicions().clone();
@@ -97,14 +96,12 @@ pub(super) async fn run_hardened_only(
     }
 }
 
-/// Tells the links which peers are distant. The members, their links and the cluster version may have changed too.
+/// Tells the links which peers are distant. The members and their links may have changed too.
 fn route_by_distance(view: &ClusterView, suspicions: &Suspicions) {
     for (peer, link) in view.links.all().iter() {
         link.set_distant(suspicions.distances.to(*peer) > Micros(0));
     }
-    if *view.cluster_version.borrow() >= ClusterVersion::V6 {
-        view.links.set_forwarding(Forwarding::new(&view.endpoint, &view.cluster.load().metadata, suspicions));
-    }
+    view.links.set_forwarding(Forwarding::new(&view.endpoint, &view.cluster.load().metadata, suspicions));
 }
 
 fn send(links: &Links, probes: Vec<(NodeId, Probe)>) {
@@ -122,8 +119,7 @@ fn tick(services: &NodeServices, pings: Timings) {
     let connected: NodeSet = members.iter().filter(|node| view.links.is_connected(*node)).collect();
     let (syncs, reads) = services.observer.sources.disk_timings();
     let local = Local { syncs: operations(syncs), reads: operations(reads), workers: operations(pings) };
-    let version = *view.cluster_version.borrow();
-    let probes = view.detection.detector().tick(services.view.time.now().mono, version, &members, &connected, local);
+    let probes = view.detection.detector().tick(services.view.time.now().mono, &members, &connected, local);
     send(&view.links, probes);
     publish(services, &connected);
 }

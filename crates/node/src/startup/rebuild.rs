@@ -22,7 +22,7 @@ use command_store::actor::Log;
 use coordinator::Rebuilt;
 use journal::{DirLock, Journal};
 use protocol::message::{Message, Request, Verb};
-use protocol::{ClusterVersion, Effect, Effects, Epoch, NoHooks, NodeId, StoreId, Topology, codec};
+use protocol::{Effect, Effects, Epoch, NoHooks, NodeId, StoreId, Topology, codec};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -116,14 +116,13 @@ async fn refill(setup: NodeSetup, mut consent: Consent) -> Result<RebuildReport,
     let mut import = Import::new(Arc::clone(&base.rows), base.config.rows.memory().flush_at);
     let (rebuilt, loss) = fetch_state(&setup, &base, &mut import, &dialler, inbox, &mut consent).await?;
     let partitions = import.partitions;
-    let version = *base.admission.cluster_version().borrow();
-    import.add(rebuilt.last_entries(version)).await?;
+    import.add(rebuilt.gaps.clone()).await?;
     listening.abort();
     for task in dialler.close() {
         task.abort();
     }
     base.admission.mark_rebuilt(rebuilt_journal_id(rebuilt.reserved, skew)).map_err(Error::Failed)?;
-    begin_log(&base, unclaimed, &mut import, &rebuilt, version).await?;
+    begin_log(&base, unclaimed, &mut import, &rebuilt).await?;
     std::fs::remove_file(dir.join(UNFINISHED)).and_then(|()| sync(&dir)).map_err(|error| unusable(&dir, &error))?;
     Ok(RebuildReport { partitions, loss, doubt: consent.given })
 }
@@ -208,8 +207,8 @@ async fn fetch_state(
             rebuild.adopt(cluster.topology);
         }
         for (peer, link) in dialler.links.all().iter() {
-            if let Some(versions) = link.state().admitted_by {
-                rebuild.on_admitted(*peer, versions.supported);
+            if link.state().admitted_by.is_some() {
+                rebuild.on_admitted(*peer);
             }
         }
         let mut effects = Effects::default();
@@ -276,11 +275,10 @@ async fn begin_log(
     mut unclaimed: Unclaimed,
     import: &mut Import,
     rebuilt: &Rebuilt,
-    version: ClusterVersion,
 ) -> Result<(), Error> {
     for store in (0..base.layout.slices().count()).map(StoreId) {
         let mut log = StoreLog::new(&base.log, base.layout.tags_of(store));
-        if let Some(bound) = rebuilt.lost_before(version) {
+        if let Some(bound) = rebuilt.lost_before {
             let (id, diff) = command_store::lost(base.id, &rebuilt.lost, bound);
             log.push(store, id, &diff, &[]).map_err(Error::Failed)?;
         }

@@ -23,7 +23,7 @@ use crate::workers::{Services, Worker};
 use crate::{Boxed, Fatal};
 use cql_server::{Answer, Caller, Error, FeedQuery, NewTxn, VirtualRow, VirtualTable};
 use protocol::message::Reply;
-use protocol::{ClusterVersion, NodeId, TableId, TxnTrace};
+use protocol::{NodeId, TableId, TxnTrace};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -193,12 +193,7 @@ impl Services for NodeServices {
     }
 
     fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>) {
-        let active = *self.view.cluster_version.borrow();
-        if active == ClusterVersion::V1 {
-            self.schema.agreement_v1.when_agreed(version, agreed);
-        } else {
-            self.topology.when_agreed(version, cluster::AwaitedDrops(Vec::from_iter(keyspace)), agreed);
-        }
+        self.topology.when_agreed(version, cluster::AwaitedDrops(Vec::from_iter(keyspace)), agreed);
     }
 
     fn is_schema_everywhere(&self, version: u64) -> bool {
@@ -207,10 +202,6 @@ impl Services for NodeServices {
     }
 
     fn may_quorum_lack_schema(&self, group: u8, version: u64) -> bool {
-        if *self.view.cluster_version.borrow() == ClusterVersion::V1 {
-            // Its nodes send no statuses.
-            return false;
-        }
         let statuses = self.topology.statuses();
         let may_lack = |node: &NodeId| statuses.get(node).is_none_or(|status| status.schema < version);
         let cluster = self.view.cluster.load();

@@ -367,7 +367,6 @@ impl NodeBase {
         self.rows.report_to(row_limit.rows.of_tree(TRANSACTIONAL_TREE));
         vec![
             spawn_local(Arc::clone(row_limit).announce(services.view.links.clone())),
-            spawn_local(Arc::clone(row_limit).allow_pieces(self.admission.cluster_version())),
             spawn_local(async move { admission.run().await.unwrap_or_else(|why| fatal(why)) }),
             spawn_local(watch_journal(durable_rx, Rc::clone(&reservations), Rc::clone(&self.fatal))),
             spawn_local(tick(reservations, Rc::clone(services), Rc::clone(&self.fatal))),

@@ -12,7 +12,6 @@ use crate::storage::durability::Durability;
 use actix::Recipient;
 use command_store::StoreInput;
 use coordinator::CoordinatorInput;
-use coordinator::actor::Output;
 use cql_server::{Answer, NewTxn};
 use cql_txn::{Action, Outcome, TxnResult, decode_result};
 use journal::{Disk, RealDisk};
@@ -66,7 +65,7 @@ pub(super) async fn watch_journal(
     }
 }
 
-/// Periodically renews the clock reservation, and checks node admission, disk space and schema agreement.
+/// Periodically renews the clock reservation, and checks node admission, disk space and the schema.
 pub(super) async fn tick(reservations: Rc<Reservations>, services: Rc<NodeServices>, fatal: Fatal) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -82,10 +81,7 @@ pub(super) async fn tick(reservations: Rc<Reservations>, services: Rc<NodeServic
         }
         services.quorum.follow_version(*services.view.cluster_version.borrow());
         alarm.poll(&services.admission, services.view.time.now().mono);
-        let sends = services.schema.poll(|node| services.view.presence.counts_on(node));
-        if !sends.is_empty() {
-            services.worker.switch.borrow_mut().take_output(Output { sends, ..Output::default() });
-        }
+        services.schema.poll();
     }
 }
 
@@ -189,7 +185,7 @@ pub(super) async fn keep_schema_current(services: Rc<NodeServices>) {
         let is_refreshed = is_known && timeout(REFRESH_TIMEOUT, refresh).await == Ok((true, true));
         if is_refreshed {
             services.health.set_has_schema();
-            services.quorum.on_schema_confirmed(*services.view.cluster_version.borrow());
+            services.quorum.on_schema_confirmed();
             services.view.staleness.resolve(staleness);
         }
         let has_time = since.is_some_and(|since| since.elapsed() < PEER_WAIT) && !services.worker.is_stopping();
@@ -252,8 +248,8 @@ fn no_op_schema_txn(services: &NodeServices) -> Option<NewTxn> {
     let parsed = cql_txn::parse("DROP TABLE IF EXISTS nobody.nothing").ok()?;
     let prepared = cql_txn::prepare(&parsed, &schema, None).ok()?;
     debug_assert!(matches!(prepared.action(), Action::Ddl(_)));
-    // Every node can execute a body of the first version.
-    let bound = prepared.bind_at(&[], None, &schema, protocol::ClusterVersion::V1).ok()?;
+    // Every node can execute a body of the floor.
+    let bound = prepared.bind_at(&[], None, &schema, protocol::ClusterVersion::FLOOR).ok()?;
     // A write would be rejected while the disk is full.
     Some(NewTxn { snapshot: None, kind: TxnKind::Read, ..NewTxn::write(bound.keys, bound.body) })
 }

@@ -18,12 +18,11 @@ pub(crate) async fn keep_time(view: Arc<ClusterView>, admission: Arc<Admission>)
     let mut had_problem = false;
     loop {
         if admission.is_admitted() {
-            let version = *view.cluster_version.borrow();
             let topology = Arc::clone(&view.cluster.load().topology);
             let voters = topology.nodes().iter().map(|(node, _)| *node).collect();
             let mut left_out = NodeSet::new();
             let probe = time.step(|keeper, system, clock| {
-                let probe = keeper.tick(system, clock, version, &voters)?;
+                let probe = keeper.tick(system, clock, &voters)?;
                 if keeper.probes_only_neighbours() {
                     left_out = cluster::non_neighbours(&topology, view.node);
                 }

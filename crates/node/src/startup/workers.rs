@@ -73,7 +73,6 @@ impl NodeBase {
             rows: Arc::clone(&self.rows),
             buffers: Arc::clone(&self.buffers),
             admission: Arc::clone(&self.admission),
-            schema: Arc::clone(&self.schema.agreement_v1.applies),
             port: PortGroup::new(self.config.port_config(), self.clocks.len()),
         };
         (parts, mailboxes)

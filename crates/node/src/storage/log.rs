@@ -8,9 +8,9 @@ use cluster::admission::NodeMetadata;
 use command_store::actor::{Loaded, Log, Position};
 use journal::{Batch, BytePosition, Capacity, Error, Journal, Kind, Stats, Stored, Timings};
 use protocol::shared_record::{Appended, Content};
-use protocol::{ClusterVersion, CommandDiff, Key, Status, StoreId, TxnId, codec};
+use protocol::{CommandDiff, Key, Status, StoreId, TxnId, codec};
 use std::sync::{Arc, Mutex};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 /// The buffer of a larger record is freed once that is in the batch.
 const BUFFER_KEPT_MAX: usize = 1 << 20;
@@ -35,9 +35,6 @@ pub(crate) struct StoreLog {
     /// Empty between calls.
     shared_batch: Batch,
     buffer: Vec<u8>,
-    /// The cluster version when it was last read. It never falls.
-    version: ClusterVersion,
-    versions: watch::Receiver<ClusterVersion>,
 }
 
 impl NodeLog {
@@ -156,34 +153,18 @@ impl NodeLog {
 
 impl StoreLog {
     pub(crate) fn new(log: &Arc<NodeLog>, tags: Vec<u16>) -> Self {
-        let (_, versions) = watch::channel(ClusterVersion::V1);
         Self {
             log: Arc::clone(log),
             tags: SHARED_TAGS.into_iter().chain(tags).collect(),
             batch: log.batch(),
             shared_batch: log.batch(),
             buffer: Vec::new(),
-            version: ClusterVersion::V1,
-            versions,
         }
-    }
-
-    /// Writes the newer forms of deltas once the cluster version allows them.
-    pub(crate) fn following(self, versions: watch::Receiver<ClusterVersion>) -> Self {
-        Self { versions, ..self }
-    }
-
-    fn version(&mut self) -> ClusterVersion {
-        if self.version < ClusterVersion::LATEST {
-            self.version = *self.versions.borrow();
-        }
-        self.version
     }
 
     fn encode(&mut self, txn_id: TxnId, diff: &CommandDiff, body: &[u8]) {
         self.buffer.clear();
-        let version = self.version();
-        codec::encode_diff_for(version, txn_id, diff, body, &mut self.buffer);
+        codec::encode_diff_compact(txn_id, diff, body, &mut self.buffer);
     }
 
     /// Appends the shared record with the `content` of `diff`, unless another store has. That happens at once, because
@@ -241,9 +222,6 @@ impl Log for StoreLog {
         body: &[u8],
         route: &[Key],
     ) -> Result<(), String> {
-        if self.version() < ClusterVersion::V5 {
-            return self.push(store, txn_id, diff, body);
-        }
         let own = diff.referring().indexing(route);
         for content in own.lacking() {
             self.share(txn_id, *content, diff, body).map_err(|error| format!("{txn_id}: {error}"))?;

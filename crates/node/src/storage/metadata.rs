@@ -15,9 +15,6 @@
 //! 8, 19 zeros           | the epoch of the cluster's metadata: u64
 //! 9, 19 zeros           | nothing; the journal takes its timestamps from the cluster time
 //! ```
-//!
-//! Types 5 to 8 are written only once cluster version 2 is required, and type 9 once version 3 is active, because
-//! older builds refuse unknown types.
 
 use cluster::admission::NodeMetadata;
 use journal::{Batch, Error, Kind, RecordId, Replayed};
@@ -52,6 +49,11 @@ pub(crate) fn replay(metadata: &mut NodeMetadata, record: &Replayed) -> Result<(
     ))
 }
 
+/// Whether `record` says that only a build of the floor or a later one can open the journal.
+pub(crate) fn requires_floor(record: &Replayed) -> bool {
+    record.id[0] == CLUSTER_VERSION && record.payload.first() >= Some(&(ClusterVersion::FLOOR as u8))
+}
+
 fn decode(metadata: &mut NodeMetadata, [kind, .., a, b, c, d]: RecordId, payload: &[u8]) -> Option<()> {
     match kind {
         STORES => metadata.stores = Some(u16::from_be_bytes(payload.try_into().ok()?)),
@@ -79,15 +81,13 @@ fn decode(metadata: &mut NodeMetadata, [kind, .., a, b, c, d]: RecordId, payload
 pub(crate) fn append(metadata: &NodeMetadata, batch: &mut Batch) -> Result<(), Error> {
     let mut push = |id: RecordId, payload: &[u8]| batch.push(Kind::NODE_META, VERSION, 0, &id, payload);
     // These go first, so that a torn write cannot pair a peer's new journal with the watermark of its old one.
-    if metadata.required >= ClusterVersion::V2 {
-        push(id(CLUSTER_VERSION, 0), &[metadata.required as u8, metadata.active as u8])?;
-        if !metadata.runs.is_empty() {
-            push(id(RUNS, 0), &metadata.runs.iter().flat_map(|run| run.encode()).collect::<Vec<_>>())?;
-        }
-        let watermarks =
-            metadata.watermarks.iter().flat_map(|(node, at)| node.0.to_be_bytes().into_iter().chain(at.encode()));
-        push(id(WATERMARKS, 0), &watermarks.collect::<Vec<_>>())?;
+    push(id(CLUSTER_VERSION, 0), &[metadata.required as u8, metadata.active as u8])?;
+    if !metadata.runs.is_empty() {
+        push(id(RUNS, 0), &metadata.runs.iter().flat_map(|run| run.encode()).collect::<Vec<_>>())?;
     }
+    let watermarks =
+        metadata.watermarks.iter().flat_map(|(node, at)| node.0.to_be_bytes().into_iter().chain(at.encode()));
+    push(id(WATERMARKS, 0), &watermarks.collect::<Vec<_>>())?;
     if metadata.epoch > 1 {
         push(id(EPOCH, 0), &metadata.epoch.to_be_bytes())?;
     }
@@ -120,9 +120,10 @@ fn entries<const N: usize>(payload: &[u8]) -> Option<std::slice::Iter<'_, [u8; N
     rest.is_empty().then(|| entries.iter())
 }
 
+/// A version below the floor reads as the floor; `startup::migration` decides whether the node may go on with it.
 fn cluster_version(number: u8) -> Option<ClusterVersion> {
-    let version = ClusterVersion::at_most(number);
-    (version as u8 == number).then_some(version)
+    let is_known = (1..=ClusterVersion::LATEST as u8).contains(&number);
+    is_known.then(|| ClusterVersion::at_most(number).max(ClusterVersion::FLOOR))
 }
 
 fn watermark_entry(bytes: &[u8; 20]) -> (NodeId, RunPosition) {
@@ -200,40 +201,37 @@ mod tests {
     }
 
     #[test]
-    fn records_of_cluster_version_3_are_pinned() {
-        let seen = records(&NodeMetadata { is_steered: true, ..NodeMetadata::default() });
-        assert_eq!(seen, [(9, 0, vec![]), (3, 0, vec![0; 8])]);
-    }
-
-    #[test]
-    fn records_of_cluster_version_2_are_pinned() {
+    fn the_records_are_pinned() {
         let at = RunPosition { run: 8, position: 9 };
-        let watermarks = BTreeMap::from([(NodeId(3), at)]);
-        let seen = records(&NodeMetadata {
-            required: ClusterVersion::V2,
-            runs: vec![at],
-            watermarks,
-            ..NodeMetadata::default()
-        });
-        let run = vec![0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 9];
-        let watermark = [&[0, 0, 0, 3], &run[..]].concat();
-        assert_eq!(seen, [(5, 0, vec![2, 1]), (6, 0, run), (7, 0, watermark), (3, 0, vec![0; 8])]);
-    }
-
-    #[test]
-    fn records_of_cluster_version_1_are_pinned() {
         let seen = records(&NodeMetadata {
             stores: Some(2),
             ring: vec![(NodeId(1), Token(-1)), (NodeId(3), Token(7))],
             own: Some(identity(0x0102, true)),
             peers: BTreeMap::from([(NodeId(3), identity(9, false))]),
             begins_at: 0x0304,
+            required: ClusterVersion::V7,
+            runs: vec![at],
+            watermarks: BTreeMap::from([(NodeId(3), at)]),
+            is_steered: true,
             ..NodeMetadata::default()
         });
+        let run = vec![0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 9];
+        let watermark = [&[0, 0, 0, 3], &run[..]].concat();
+        assert_eq!(seen[..4], [(5, 0, vec![7, 6]), (6, 0, run), (7, 0, watermark), (9, 0, vec![])]);
         let own = vec![0, 0, 0, 0, 0, 0, 1, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0];
         let peer = vec![0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0];
         let ring = [&[0, 0, 0, 1][..], &[0xff; 8], &[0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 7]].concat();
         let begin = vec![0, 0, 0, 0, 0, 0, 3, 4];
-        assert_eq!(seen, [(0, 0, vec![0, 2]), (1, 0, own), (3, 0, begin), (4, 0, ring), (2, 3, peer)]);
+        assert_eq!(seen[4..], [(0, 0, vec![0, 2]), (1, 0, own), (3, 0, begin), (4, 0, ring), (2, 3, peer)]);
+    }
+
+    #[test]
+    fn a_version_below_the_floor_opens_and_is_noticed() {
+        let mut metadata = NodeMetadata::default();
+        for (required, is_current) in [(2, false), (5, false), (6, true)] {
+            let stored = record(id(CLUSTER_VERSION, 0), 1, &[required, 1]);
+            replay(&mut metadata, &stored).unwrap();
+            assert_eq!((requires_floor(&stored), &metadata), (is_current, &NodeMetadata::default()));
+        }
     }
 }

@@ -40,6 +40,8 @@ pub(crate) struct ReplayedState {
     /// The node's clock must resume above this value.
     pub(crate) resume_at: Hlc,
     metadata: NodeMetadata,
+    /// Whether a release before the floor can still open the journal.
+    pub(crate) is_below_floor: bool,
     /// Whether `metadata` has entries that the journal lacks.
     has_new_metadata: bool,
     log: VerifiedLog,
@@ -81,9 +83,13 @@ impl ReplayedState {
             crate::storage::metadata::append(&metadata, &mut batch).map_err(failed)?;
             let end = journal.append(&mut batch).map_err(failed)?;
             // The first records must precede the row directory, or a crash here would look like a lost journal.
-            if replay.end() == BytePosition::ZERO {
+            // An earlier release must refuse the directory before any other file has a format that it lacks.
+            if replay.end() == BytePosition::ZERO || self.is_below_floor {
                 wait_for(&mut durable_rx, Position(end.0)).await.map_err(Error::Failed)?;
             }
+        }
+        if self.is_below_floor {
+            crate::failpoint::hit("floor-recorded");
         }
         if let RowState::Unusable(reason) = &self.row_state {
             warn!("{reason}; the rows were restored from the journal");
@@ -159,7 +165,8 @@ pub(crate) fn recover(
         metadata.stores = Some(setup.config.node.stores);
     }
     let is_founder = topology.epoch().0 == 1;
-    let has_new_metadata = is_new || is_founder && metadata.ring != founders(setup);
+    let is_below_floor = !is_new && !replayer.requires_floor;
+    let has_new_metadata = is_new || is_below_floor || is_founder && metadata.ring != founders(setup);
     if is_founder {
         metadata.ring = founders(setup);
     }
@@ -168,7 +175,18 @@ pub(crate) fn recover(
     }
     let layout = replayer.layout.clone();
     let stores = replayer.finish(setup.clock);
-    Ok(ReplayedState { stores, layout, resume_at, metadata, has_new_metadata, log, row_options, row_state, lock })
+    Ok(ReplayedState {
+        stores,
+        layout,
+        resume_at,
+        metadata,
+        is_below_floor,
+        has_new_metadata,
+        log,
+        row_options,
+        row_state,
+        lock,
+    })
 }
 
 /// Whether the locked data directory may hold a vote or a row.

@@ -47,6 +47,8 @@ pub(super) struct Replayer {
     first_count: u16,
     pub(super) layout: Layout,
     pub(super) records: u64,
+    /// Whether a release before the floor would refuse the journal.
+    pub(super) requires_floor: bool,
     stores: Vec<(Replay<NoHooks>, Rows)>,
     /// The row store holds the writes of the records up to this position, and all that executed below its horizons.
     checkpointed: BytePosition,
@@ -85,6 +87,7 @@ impl Replayer {
             first_count: setup.config.node.stores,
             layout,
             records: 0,
+            requires_floor: false,
             stores,
             checkpointed,
             summary: Summary::default(),
@@ -126,6 +129,7 @@ impl Replayer {
         };
         if record.kind == Kind::NODE_META {
             crate::storage::metadata::replay(&mut self.metadata, record).map_err(Error::Failed)?;
+            self.requires_floor |= crate::storage::metadata::requires_floor(record);
             return self.check_shape();
         }
         if record.kind == Kind::HLC_RESERVATION {

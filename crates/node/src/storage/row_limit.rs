@@ -5,7 +5,6 @@
 //!
 //! ```text
 //! notice     0xdf 3 | (table u32 | token i64 | hash of the row u128 | flag)*     replaces the last one
-//! version 2  0xdf 2 | (table u32 | token i64 | flag)*                            below cluster version 5; stands for all rows
 //! flag       1 if the stored row alone is too large, else 0
 //! ```
 
@@ -15,7 +14,7 @@ use arc_swap::ArcSwap;
 use cql_server::{NewTxn, Reason};
 use cql_txn::{Growth, Schema, Storage};
 use protocol::message::Service;
-use protocol::{ClusterVersion, Key, NodeId, Reader, TableId, Token, TxnKind};
+use protocol::{Key, NodeId, Reader, TableId, Token, TxnKind};
 use quorum::hardened::envelope::envelopes;
 use quorum::hardened::{faults_tolerated, newly_proposed};
 use quorum::message::Request;
@@ -24,16 +23,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tracing::warn;
 
 /// The kind and version bytes that start a notice on a peer link.
 const OF_ROWS: [u8; 2] = Service::Notice.prefix(3);
-const OF_PARTITIONS: [u8; 2] = Service::Notice.prefix(2);
-
-/// Stands for the hash that a notice of partitions lacks.
-const ANY_ROW: u128 = 0;
 
 /// A node with full rows repeats its notice this often. One that is not repeated is void after its lifetime.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -53,20 +48,15 @@ pub(crate) struct RowLimit {
 }
 
 pub(crate) fn is_notice(message: &[u8]) -> bool {
-    message.starts_with(&OF_ROWS) || message.starts_with(&OF_PARTITIONS)
+    message.starts_with(&OF_ROWS)
 }
 
-fn encode(prefix: [u8; 2], full: &FullRows) -> Vec<u8> {
-    let mut notice = prefix.to_vec();
-    // The last row of a partition decides in a notice of partitions.
-    let mut rows = Vec::from_iter(full);
-    rows.sort_by_key(|(_, excess)| **excess);
-    for ((table, token, hash), excess) in rows {
+fn encode(full: &FullRows) -> Vec<u8> {
+    let mut notice = OF_ROWS.to_vec();
+    for ((table, token, hash), excess) in full {
         notice.extend(table.0.to_be_bytes());
         notice.extend(token.0.to_be_bytes());
-        if prefix == OF_ROWS {
-            notice.extend(hash.to_be_bytes());
-        }
+        notice.extend(hash.to_be_bytes());
         notice.push(u8::from(*excess == Excess::Stored));
     }
     notice
@@ -77,11 +67,7 @@ fn decode(notice: &[u8]) -> FullRows {
     let next = || {
         let table = TableId(from.u32()?);
         let token = Token(from.u64()?.cast_signed());
-        let hash = if notice.starts_with(&OF_ROWS) {
-            u128::from(from.u64()?) << 64 | u128::from(from.u64()?)
-        } else {
-            ANY_ROW
-        };
+        let hash = u128::from(from.u64()?) << 64 | u128::from(from.u64()?);
         Some(((table, token, hash), if from.u8()? == 1 { Excess::Stored } else { Excess::Buffered }))
     };
     std::iter::from_fn(next).take(LARGE_ROWS_MAX).collect()
@@ -138,23 +124,16 @@ impl RowLimit {
                 }
             }
             if !full.is_empty() || !last.is_empty() {
-                let [of_rows, of_partitions] = [OF_ROWS, OF_PARTITIONS].map(|prefix| encode(prefix, &full));
-                for link in links.all().values().filter(|link| link.has_version_4()) {
+                let notice = encode(&full);
+                for link in links.all().values() {
                     // The link counts and logs a lost message, and the notice is repeated or expires.
-                    let _ = link.send(if link.has_version(5) { &of_rows } else { &of_partitions });
+                    let _ = link.send(&notice);
                 }
             }
             self.set(self.own, full.clone(), Instant::now());
             last = full;
             // The timeout is the period.
             let _ = timeout(PERIOD, self.changed.notified()).await;
-        }
-    }
-
-    /// Lets the row files take large values in pieces, once no older build can open them.
-    pub(crate) async fn allow_pieces(self: Arc<Self>, mut version: watch::Receiver<ClusterVersion>) {
-        if version.wait_for(|version| *version >= ClusterVersion::V4).await.is_ok() {
-            self.rows.allow_pieces();
         }
     }
 
@@ -176,9 +155,7 @@ impl RowLimit {
             None => id(0)..=id(u128::MAX),
         };
         let full = lock(&self.full);
-        let report = |(rows, _): &(FullRows, _)| {
-            rows.range(ids.clone()).map(|(_, excess)| excess).chain(rows.get(&id(ANY_ROW))).max().copied()
-        };
+        let report = |(rows, _): &(FullRows, _)| rows.range(ids.clone()).map(|(_, excess)| excess).max().copied();
         // Lying replicas must not be able to stop the writes to a hardened table, whose group is its replication factor.
         let liars = if Storage::is_hardened(key.table) { faults_tolerated(key.routing.group.into()) } else { 0 };
         let mut reports = Vec::from_iter(full.values().filter_map(report));
@@ -227,7 +204,7 @@ mod tests {
     }
 
     fn notice(key: &Key) -> Vec<u8> {
-        encode(OF_PARTITIONS, &full(key))
+        encode(&full(key))
     }
 
     fn full(key: &Key) -> FullRows {
@@ -235,23 +212,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_notice_of_partitions_stops_the_other_rows() {
+    fn a_notice_stops_only_its_rows() {
         let limit = RowLimit::new(NodeId(1), 0);
         let key = key(false);
-        for (prefix, other) in [(OF_PARTITIONS, Some(Excess::Stored)), (OF_ROWS, None)] {
-            limit.take(NodeId(2), false, &encode(prefix, &full(&key)));
-            assert_eq!([b"\x01a", b"\x01b"].map(|name| limit.excess(&key, Some(name))), [Some(Excess::Stored), other]);
-        }
+        limit.take(NodeId(2), false, &notice(&key));
+        assert_eq!([b"\x01a", b"\x01b"].map(|name| limit.excess(&key, Some(name))), [Some(Excess::Stored), None]);
         let hash = 0x0960_e5e6_980e_a207_e71d_1e84_4a68_e361_u128.to_be_bytes();
         let pinned = [&b"\xdf\x03\0\0\0\x40\xff\xff\xff\xff\xff\xff\xff\xfe"[..], &hash, &[1]].concat();
-        assert_eq!(encode(OF_ROWS, &full(&key)), pinned);
+        assert_eq!(encode(&full(&key)), pinned);
     }
 
     #[test]
     fn a_notice_holds_until_it_is_replaced_or_expires() {
         let limit = RowLimit::new(NodeId(1), 0);
         let key = key(false);
-        assert_eq!(notice(&key), b"\xdf\x02\0\0\0\x40\xff\xff\xff\xff\xff\xff\xff\xfe\x01");
         for (node, delay) in [(2, Duration::ZERO), (1, LIFETIME)] {
             limit.take(NodeId(2), false, &notice(&key));
             assert_eq!(limit.excess(&key, None), Some(Excess::Stored));

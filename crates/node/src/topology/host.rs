@@ -76,8 +76,7 @@ impl Host {
                 self.topology.give(Input::Worked(work));
             }
             self.rows.checkpointer.purge_limit.set(self.topology.purge_limit());
-            let purges_by_group = *self.view.cluster_version.borrow() >= ClusterVersion::V5;
-            self.rows.checkpointer.purge_limit_ahead.set(purges_by_group.then(|| self.topology.purge_limit_ahead()));
+            self.rows.checkpointer.purge_limit_ahead.set(Some(self.topology.purge_limit_ahead()));
             self.view.detection.set_left_behind(self.topology.is_left_behind());
             let members = self.quorum.policy_members();
             if hardened.as_ref() != Some(&members) {
@@ -164,12 +163,7 @@ impl Host {
         };
         Local {
             stores,
-            is_enabled: version >= ClusterVersion::V2,
-            allows_learners: version >= ClusterVersion::V3,
-            // The journal has the version by now, and an erasure begins by making the journal durable.
-            compares_rows: version >= ClusterVersion::V4,
-            allows_identity: version >= ClusterVersion::V5,
-            allows_leases: version >= ClusterVersion::V6,
+            is_enabled: !admission.awaits_founding(),
             shares_links: version >= ClusterVersion::V7,
             rebuilt: admission.rebuilds(view.node).remove(&view.node),
             awaited_sync: stats.filter(|stats| stats.pending_bytes > 0).map(|stats| stats.sync_count),

@@ -18,7 +18,7 @@ use crate::clock::Clock;
 use crate::peers::ClusterView;
 use arc_swap::ArcSwap;
 use cluster::{Agent, AwaitedDrops, Change, Cluster, Input, Listing, Outage, Request, Status, Stored};
-use protocol::{ClusterVersion, GroupSet, Hlc, NoHooks, NodeClock, NodeId};
+use protocol::{GroupSet, Hlc, NoHooks, NodeClock, NodeId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -47,10 +47,6 @@ pub(crate) struct TopologyService {
     last_ticket: Cell<u64>,
     time: Clock,
     pub(crate) clock: Arc<NodeClock>,
-}
-
-fn is_version_1(host: &Host) -> bool {
-    *host.view.cluster_version.borrow() < ClusterVersion::V2
 }
 
 impl TopologyService {
@@ -147,10 +143,6 @@ impl TopologyService {
     /// Waits for the GC watermark from which nothing reads a table that this `version` of the schema has dropped,
     /// outside the `skipped` groups.
     pub(crate) async fn drop_bound(&self, view: &ClusterView, version: u64, skipped: GroupSet) -> Hlc {
-        if *view.cluster_version.borrow() < ClusterVersion::V3 {
-            // Earlier releases do not report the ids that they have supported.
-            return Hlc((self.time.now().wall + view.config.max_clock_skew()).0);
-        }
         loop {
             let bound = self.agent.borrow().drop_bound(self.time.now(), version, skipped);
             if let Some(bound) = bound {
@@ -208,10 +200,10 @@ impl TopologyService {
                 Ok(()) => self.give(Input::Change(self.wait(Box::new(reply)), change)),
                 refusal => reply(refusal),
             },
-            // At cluster version 1 the agent knows of no peer that is up, and would give the wrong reason.
-            (Some(Request::Check(_)), Some(host)) if is_version_1(&host) => reply(Err(
-                "the nodes can change only at cluster version 2; upgrade and start every node first".to_owned(),
-            )),
+            // The agent knows of no peer that is up yet, and would give the wrong reason.
+            (Some(Request::Check(_)), Some(host)) if host.admission.awaits_founding() => {
+                reply(Err(cluster::NOT_FOUNDED.to_owned()))
+            }
             (Some(Request::Check(change)), Some(host)) => {
                 let checked = host.check(&change).and_then(|()| self.agent.borrow().check(self.time.now(), &change));
                 reply(checked);
@@ -222,8 +214,8 @@ impl TopologyService {
 
     pub(crate) fn listing(&self) -> Listing {
         let mut listing = self.agent.borrow().listing(self.time.now());
-        // The agents' statuses are the failure detector, but no agent sends any until every node has been upgraded.
-        if let Some(host) = self.host().filter(|host| is_version_1(host)) {
+        // The agents' statuses are the failure detector, but an agent sends none until its node is admitted.
+        if let Some(host) = self.host().filter(|host| host.admission.awaits_founding()) {
             for row in &mut listing.nodes {
                 row.up = !host.view.presence.is_down(NodeId(row.id));
             }

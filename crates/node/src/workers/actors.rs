@@ -8,7 +8,6 @@ use crate::memory::RecentBlocks;
 use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
 use crate::quorum_service::{QuorumService, Transactor};
-use crate::schema::version1::SchemaApplies;
 use crate::storage::buffers::{Buffers, Fill};
 use crate::storage::durability::Durability;
 use crate::storage::layout::Layout;
@@ -56,7 +55,6 @@ pub(crate) struct Parts {
     pub(crate) rows: Arc<RowStore>,
     pub(crate) buffers: Arc<Buffers>,
     pub(crate) admission: Arc<Admission>,
-    pub(crate) schema: Arc<SchemaApplies>,
     pub(crate) port: Arc<PortGroup>,
 }
 
@@ -82,7 +80,6 @@ impl Parts {
             workers: Arc::clone(workers),
             links: view.links.clone(),
             presence: view.presence.clone(),
-            schema: Arc::clone(&self.schema),
             admission: Arc::clone(admission),
             port: Arc::clone(&self.port),
         })));
@@ -92,7 +89,7 @@ impl Parts {
             let callbacks = StoreCallbacks { watched: watched(), ..self.store_callbacks(index, store, &switch, fatal) };
             let rows = rows.reporting_to(quorum.row_limit.rows.of_tree(TRANSACTIONAL_TREE));
             let rows = StoreRows::new(rows, Arc::clone(&self.rows) as _);
-            let log = StoreLog::new(&self.log, self.layout.tags_of(store)).following(admission.cluster_version());
+            let log = StoreLog::new(&self.log, self.layout.tags_of(store));
             let actor = StoreActor::new(store, machine, rows, log, Arc::clone(&self.clocks[index]), callbacks);
             let direct = actor.run_direct(Context::with_receiver(mailbox));
             let address = direct.address().clone();
@@ -135,9 +132,7 @@ impl Parts {
     ) -> CoordinatorActor {
         let view = &self.view;
         let time = self.time;
-        let mut config = view.config.coordinator_config(view.node, Arc::clone(&view.cluster.load().topology));
-        let version = view.cluster_version.clone();
-        config.version = *version.borrow();
+        let config = view.config.coordinator_config(view.node, Arc::clone(&view.cluster.load().topology));
         let switch = Rc::clone(switch);
         let workers = Arc::clone(&self.workers);
         let callbacks = CoordinatorCallbacks {
@@ -147,7 +142,6 @@ impl Parts {
                 failpoint::hit("coordinator");
                 time.now()
             }),
-            version: Box::new(move || *version.borrow()),
             note: self.note(index),
             capacity: Box::new(move |places, why| {
                 let refused = workers.handles[index].capacity.set(places, &why);

@@ -6,7 +6,7 @@ use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
 use cql_server::{ClaimsHost, NewTxn, NodeClaims};
 use cql_txn::program::contention::{ClaimEffect, ClaimMessage, Claims, Owner, Summary, WriteId};
-use protocol::{ClusterVersion, Micros, NodeId, TxnKind};
+use protocol::{Micros, NodeId, TxnKind};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -51,9 +51,8 @@ impl ClaimService {
         Arc::new(Self { view, workers, admission, summary: AtomicU64::new(0), timer: Notify::new(), state })
     }
 
-    /// `None` while a peer may not understand claims.
     pub(crate) fn handle(self: &Arc<Self>) -> Option<NodeClaims> {
-        (*self.view.cluster_version.borrow() >= ClusterVersion::V5).then(|| NodeClaims(Arc::clone(self) as _))
+        Some(NodeClaims(Arc::clone(self) as _))
     }
 
     /// Whether `txn` must go through [`Self::submit`].

@@ -4,17 +4,13 @@ use super::Worker;
 use crate::quorum_service::Transactor;
 use cql_server::{Answer, NewTxn, Reason};
 use cql_txn::program::{Aborted, Driver, DriverAction, DriverOptions, Program};
-use protocol::{ClusterVersion, Micros, TxnKind, TxnTrace};
+use protocol::{Micros, TxnKind, TxnTrace};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 impl Transactor for Worker {
-    fn cluster_version(&self) -> ClusterVersion {
-        *self.view.cluster_version.borrow()
-    }
-
     fn coordinate(self: Rc<Self>, txn: NewTxn, then: Box<dyn FnOnce(Answer)>) {
         if txn.body.kind == cql_txn::BodyKind::Register.tag() {
             return self.submit(txn, move |answer, _| then(answer));

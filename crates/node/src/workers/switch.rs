@@ -12,7 +12,6 @@ use crate::links::Links;
 use crate::lock::lock;
 use crate::peers::Presence;
 use crate::peers::admission::Admission;
-use crate::schema::version1::SchemaApplies;
 use crate::storage::log::StoreLog;
 use cluster::admission::ReplicaState;
 use command_store::actor::{DirectStore, StoreReplies, StoreReply};
@@ -20,15 +19,13 @@ use command_store::{FanIn, StoreInput};
 use coordinator::CoordinatorInput;
 use coordinator::actor::{Output, Statuses};
 use cql_server::PortGroup;
-use protocol::message::{CheckStatusReply, Message, ReadOk, Reply, ReplyVerb, Request, Unavailable, Verb};
+use protocol::message::{CheckStatusReply, Message, Reply, ReplyVerb, Request, Unavailable, Verb};
 use protocol::{
-    Ballot, ClusterVersion, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, SizeLimits, StoreId, Suspicions,
-    Tell, Topology, TxnId, TxnKind, codec,
+    Ballot, Epoch, Inbox, NodeClock, NodeId, NodeSet, ProgressCheck, StoreId, Suspicions, Tell, Topology, TxnId, codec,
 };
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
-use tokio::sync::watch;
 use transport::{Link, SendError};
 
 /// The buffer of a larger message is freed once that is queued.
@@ -42,7 +39,6 @@ pub(crate) struct SwitchContext {
     pub(crate) workers: Arc<Workers>,
     pub(crate) links: Links,
     pub(crate) presence: Presence,
-    pub(crate) schema: Arc<SchemaApplies>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) port: Arc<PortGroup>,
 }
@@ -74,9 +70,6 @@ pub(crate) struct Switch {
     to_stores: StoreInboxes,
     to_workers: Vec<Outgoing>,
     buffer: Vec<u8>,
-    /// The cluster version when it was last read. It never falls.
-    version: ClusterVersion,
-    versions: watch::Receiver<ClusterVersion>,
 }
 
 /// What one call sends to one worker.
@@ -99,8 +92,6 @@ impl Switch {
             to_stores: StoreInboxes::new(slices.count().into()),
             to_workers: handles.iter().map(|_| Outgoing::default()).collect(),
             buffer: Vec::new(),
-            version: ClusterVersion::V1,
-            versions: context.admission.cluster_version(),
             context,
         }
     }
@@ -241,7 +232,6 @@ impl Switch {
                 self.context.workers.handles[0].send(ToWorker::Node(Box::new(take)));
             }
             Message::Reply(reply) => {
-                self.context.schema.on_reply(from, &reply);
                 self.tell_coordinator(CoordinatorInput::Reply { from, reply });
             }
             Message::InformDurable(inform) => {
@@ -303,14 +293,8 @@ impl Switch {
         self.send_encoded(to, if is_page { Link::send_or_hold } else { Link::send });
     }
 
-    fn send(&mut self, to: &NodeSet, mut message: Message) {
+    fn send(&mut self, to: &NodeSet, message: Message) {
         let own = self.context.node;
-        if let Message::Reply(Reply { verb: ReplyVerb::ReadOk(read), .. }) = &mut message {
-            self.fit_older_builds(to, read);
-        }
-        if let Message::Request(request) = &message {
-            self.context.schema.on_request(to, request);
-        }
         if to.iter().any(|node| node != own) {
             self.encode(&message);
             let is_status_check = matches!(message, Message::Request(Request { verb: Verb::CheckStatus(_), .. }));
@@ -339,21 +323,9 @@ impl Switch {
         }
     }
 
-    /// A build before cluster version 3 coordinates only bodies with the standard limits, and takes no larger frame.
-    fn fit_older_builds(&self, to: &NodeSet, read: &mut ReadOk) {
-        let most = SizeLimits::STANDARD.read;
-        let is_older = |peer| self.context.links.with(peer, Link::takes_oversized) == Some(false);
-        if read.data.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > most && to.iter().any(is_older) {
-            *read = ReadOk::within(std::mem::take(&mut read.data), most);
-        }
-    }
-
     fn encode(&mut self, message: &Message) {
         self.buffer.clear();
-        if self.version < ClusterVersion::LATEST {
-            self.version = *self.versions.borrow();
-        }
-        codec::encode_for(self.version, message, &mut self.buffer);
+        codec::encode_compact(message, &mut self.buffer);
     }
 
     /// Queues the encoded message. If the link is full, the message is counted and dropped like a lost packet.

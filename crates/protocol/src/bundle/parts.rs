@@ -98,8 +98,7 @@ mod tests {
         let keys = [0, 1, 2, 3, 4].map(|token| Key::with_token(3, Token(token), TableId(9), b"k"));
         let member = Blob::default();
         let members = [&keys[2..4], &keys[1..3], &keys[..2], &keys[4..]];
-        let (_, body) =
-            crate::bundle::join(crate::ClusterVersion::LATEST, members.into_iter().map(|own| (own, &member)));
+        let (_, body) = crate::bundle::join(true, members.into_iter().map(|own| (own, &member)));
         let complete_without = |missing: usize| -> Vec<i64> {
             let mut data = BTreeMap::from_iter(keys.iter().map(|key| (key.clone(), Bytes::default())));
             data.remove(&keys[missing]);

@@ -1,4 +1,4 @@
-//! What a node reports about itself from wire version 4 on: a [`Profile`] in the handshake and a [`FrameStatus`] in every
+//! What a node reports about itself: a [`Profile`] in the handshake and a [`FrameStatus`] in every
 //! frame. All integers are big-endian.
 
 /// A node's progress through an upgrade, in cluster version numbers. Encoded as three bytes and a byte of flags.
@@ -10,16 +10,17 @@ pub struct Versions {
     pub required: u8,
     /// The cluster version that the node uses.
     pub active: u8,
-    /// The node has never voted and has seen no peer with an older build.
+    /// The node has never voted.
     pub is_founding: bool,
     /// The node serves only hardened tables. It casts no votes, and its verdicts on other nodes do not count.
     pub is_hardened_only: bool,
 }
 
 impl Default for Versions {
-    /// The versions of a peer that reports none, because its wire version is below 4.
+    /// The versions of a peer that has not reported any yet.
     fn default() -> Self {
-        Self { supported: 1, required: 1, active: 1, is_founding: false, is_hardened_only: false }
+        let floor = crate::ClusterVersion::FLOOR as u8;
+        Self { supported: floor, required: floor, active: floor, is_founding: false, is_hardened_only: false }
     }
 }
 

@@ -14,8 +14,8 @@ pub struct Candidate {
     pub incarnation: u64,
     /// The dialler's journal.
     pub introduction: Introduction,
-    /// `None` below wire version 4.
-    pub profile: Option<Profile>,
+    /// The dialler's versions, founding ring and runs.
+    pub profile: Profile,
 }
 
 /// The check that a dialler failed. The discriminant is the code on the wire.

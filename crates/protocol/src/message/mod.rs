@@ -26,7 +26,6 @@ mod split;
 mod sync_point;
 mod traced;
 
-pub use crate::version1::{FetchRows, RowsFetched};
 pub use accept::{Accept, AcceptKind, AcceptOutcome, AcceptReply, NotAccept};
 pub use apply::{Apply, ApplyOutcome, ApplyReply, InformDurable};
 pub use commit::{Commit, CommitOutcome, CommitReply, Stable, StableKind, StableReply};
@@ -206,7 +205,6 @@ verb_enum! {
         Close = 21,
         Recount = 22,
         Missed = 23,
-        FetchRows = 24,
         FetchEntries = 26,
         GetRangeDeps = 27,
         ReadRange = 28,
@@ -242,7 +240,6 @@ verb_enum! {
         Closed = 85,
         Settled = 86,
         Recounted = 87,
-        RowsFetched = 88,
         EntriesFetched = 89,
         RangeDeps = 90,
         RangeRead = 91,
@@ -287,7 +284,6 @@ impl Verb {
                 | Self::Forget(_)
                 | Self::Recount(_)
                 | Self::Missed(_)
-                | Self::FetchRows(_)
                 | Self::FetchEntries(_)
                 | Self::HashEntries(_)
                 | Self::CompareEntries(_)
@@ -306,7 +302,6 @@ impl Verb {
             | Self::Forget(_)
             | Self::Recount(_)
             | Self::Missed(_)
-            | Self::FetchRows(_)
             | Self::FetchEntries(_)
             | Self::HashEntries(_)
             | Self::CompareEntries(_)
@@ -362,7 +357,6 @@ impl ReplyVerb {
             | Self::RangeDeps(_)
             | Self::RangeRead(_)
             | Self::Recounted(_)
-            | Self::RowsFetched(_)
             | Self::EntriesHashed(_)
             | Self::EntriesCompared(_)
             | Self::EntriesInspected(_)

@@ -1,17 +1,11 @@
 //! The forms of cluster version 4: packed keys and dependencies, and outcomes that refer to their bodies.
 
 use super::*;
-use protocol::codec::encode_diff_for;
+use protocol::codec::encode_diff_compact;
 
-fn packed(message: &Message) -> Vec<u8> {
+fn stored(diff: &CommandDiff, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_for(ClusterVersion::V4, message, &mut bytes);
-    bytes
-}
-
-fn stored(version: ClusterVersion, diff: &CommandDiff, body: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    encode_diff_for(version, id(20), diff, body, &mut bytes);
+    encode_diff_compact(id(20), diff, body, &mut bytes);
     bytes
 }
 
@@ -30,21 +24,14 @@ fn outcome_after(body: &[u8], diff: &CommandDiff) -> Option<Arc<Outcome>> {
 }
 
 #[test]
-fn the_forms_of_cluster_version_4_keep_their_bytes() {
-    let mut lines = Vec::new();
-    for message in compact_samples() {
-        let bytes = packed(&message);
-        assert!((0..bytes.len()).all(|length| decode(&bytes[..length]).is_err()), "{message:?}");
-        assert_eq!(decode(&bytes).as_ref(), Ok(&message));
-        lines.push(format!("{} {}", message.name(), hex::encode(bytes)));
-    }
+fn the_packed_forms_are_still_read() {
+    let pinned = pins(include_str!("../golden/packed.txt"));
+    let [messages @ .., full, excerpted] = &pinned[..] else { panic!("too few pins") };
+    assert!(messages.iter().map(|bytes| decode(bytes).unwrap()).eq(compact_samples()));
+    assert_eq!(decode_diff(id(20), full), Ok(full_diff(ballot(), Ballot::ZERO)));
     let value = Vec::from_iter((0..300u16).flat_map(u16::to_be_bytes));
-    let excerpted = writing(&[&[b"head", &value[2..], b"tail"].concat()]);
-    for (name, diff) in [("delta/full", full_diff(ballot(), Ballot::ZERO)), ("delta/excerpts", excerpted)] {
-        assert_eq!(stored(ClusterVersion::V3, &diff, &value), encoded_diff(&diff));
-        lines.push(format!("{name} {}", hex::encode(stored(ClusterVersion::V4, &diff, &value))));
-    }
-    assert!(lines.iter().eq(include_str!("../golden/packed.txt").lines()), "the forms are now:\n{}", lines.join("\n"));
+    let written = writing(&[&[b"head", &value[2..], b"tail"].concat()]);
+    assert_eq!(outcome_after(&value, &decode_diff(id(20), excerpted).unwrap()), written.outcome);
 }
 
 #[test]
@@ -61,13 +48,13 @@ fn large_values_are_journalled_once_in_any_order() {
         &[b"row", &same[..]].concat(),
         &computed,
     ]);
-    let bytes = stored(ClusterVersion::V4, &diff, &body);
+    let bytes = stored(&diff, &body);
     assert!(bytes.len() < computed.len() + 400, "{}", bytes.len());
     let decoded = decode_diff(id(20), &bytes).unwrap();
     assert_eq!(outcome_after(&body, &decoded), diff.outcome);
 
     let shuffled = Vec::from_iter((0..100).map(|nth| &first[nth * 37 % 100 * 1000..][..1000]));
-    assert!(stored(ClusterVersion::V4, &writing(&shuffled), &first).len() < 5000);
+    assert!(stored(&writing(&shuffled), &first).len() < 5000);
 
     let mut left_over = Command::default();
     left_over.fold(&decoded);
@@ -83,10 +70,10 @@ fn an_apply_without_its_values_is_pinned_and_needs_the_whole_body() {
     let outcome = Arc::new(shortened);
     let verb = Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: at(), deps: deps(), outcome, txn: None, omitted });
     let message = Message::Request(Request { txn_id: id(20), scope: Scope::Full(route()), verb });
-    let mut terse = Vec::new();
-    encode_for(ClusterVersion::V5, &message, &mut terse);
-    // A message with very many dependencies has the second form at version 5 too.
-    for (bytes, end) in [(terse, "0101000000000000000000000010000000f0"), (packed(&message), "9194000010ccf0")] {
+    // A message with very many dependencies has the second form.
+    for (bytes, end) in
+        [(compact(&message), "0101000000000000000000000010000000f0"), (encoded(&message), "9194000010ccf0")]
+    {
         assert!(hex::encode(&bytes).ends_with(end), "{}", hex::encode(&bytes));
         for (known, expected) in [(&body[..], Some(&whole)), (&body[..255], None)] {
             let Ok(Message::Request(Request { verb: Verb::Apply(apply), .. })) = decode(&bytes) else {
@@ -132,7 +119,7 @@ fn packed_keys_and_dependencies_of_any_number_and_kind_come_back_equal() {
         let verb =
             Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: at(), deps, outcome, txn: None, omitted: None });
         let message = Message::Request(Request { txn_id: id(20), scope, verb });
-        assert!(packed(&message)[1] == 3 && packed(&message).len() < compact(&message).len());
-        assert_eq!(decode(&packed(&message)), Ok(message));
+        assert!(compact(&message)[1] == 3 && compact(&message).len() < compact(&message).len());
+        assert_eq!(decode(&compact(&message)), Ok(message));
     }
 }

@@ -19,7 +19,7 @@ fn stamps_and_objections_keep_their_bytes() {
     // A contended request has no compact form.
     for message in [pre_accept(false), pre_accept(true)].into_iter().chain(objections.map(reply)) {
         let mut bytes = Vec::new();
-        encode_for(ClusterVersion::V7, &message, &mut bytes);
+        encode_compact(&message, &mut bytes);
         assert!((0..bytes.len()).all(|length| decode(&bytes[..length]).is_err()), "{message:?}");
         lines.push(format!("{} {}", message.name(), hex::encode(&bytes)));
         assert_eq!(decode(&bytes), Ok(message));

@@ -1,19 +1,19 @@
 //! The forms of cluster version 5: version 4 of messages and deltas, early reads and shared records.
 
 use super::*;
-use protocol::codec::{Header, encode_diff_for};
+use protocol::codec::{Header, encode_diff_compact};
 use protocol::shared_record::Content;
 
-fn sent(version: ClusterVersion, message: &Message) -> Vec<u8> {
+fn sent(message: &Message) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_for(version, message, &mut bytes);
+    encode_compact(message, &mut bytes);
     assert_eq!(decode(&bytes).as_ref(), Ok(message));
     bytes
 }
 
 fn stored(diff: &CommandDiff) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_diff_for(ClusterVersion::V5, id(20), diff, &[], &mut bytes);
+    encode_diff_compact(id(20), diff, &[], &mut bytes);
     assert_eq!(decode_diff(id(20), &bytes).as_ref(), Ok(diff));
     bytes
 }
@@ -28,7 +28,7 @@ pub(super) fn early_read() -> ReplyVerb {
 }
 
 fn pre_accept(keys: &[Key], readers: NodeSet) -> Message {
-    let (_, body) = bundle::join(ClusterVersion::V5, [(keys, &txn().body)].into_iter());
+    let (_, body) = bundle::join(true, [(keys, &txn().body)].into_iter());
     let verb = Verb::PreAccept(PreAccept { txn: Txn { body }, readers, ..PreAccept::default() });
     Message::Request(Request { txn_id: id(20), scope: Scope::Full(route()), verb })
 }
@@ -45,16 +45,15 @@ fn messages_of_an_early_read() -> [Message; 3] {
 }
 
 #[test]
-fn the_forms_of_cluster_version_5_keep_their_bytes() {
+fn the_terse_forms_keep_their_bytes() {
     let mut lines = Vec::new();
     for message in compact_samples().into_iter().chain(messages_of_an_early_read()) {
-        let bytes = sent(ClusterVersion::V5, &message);
+        let bytes = sent(&message);
         assert!((0..bytes.len()).all(|length| decode(&bytes[..length]).is_err()), "{message:?}");
         lines.push(format!("{} {}", message.name(), hex::encode(bytes)));
     }
-    // A replica may answer before it has learned of the new cluster version.
     for message in messages_of_an_early_read() {
-        lines.push(format!("{}/1 {}", message.name(), hex::encode(sent(ClusterVersion::V4, &message))));
+        lines.push(format!("{}/1 {}", message.name(), hex::encode(encoded(&message))));
     }
     let full = full_diff(ballot(), Ballot::ZERO);
     let deltas = [
@@ -70,7 +69,7 @@ fn the_forms_of_cluster_version_5_keep_their_bytes() {
 
 #[test]
 fn a_bundle_omits_its_keys_only_if_the_route_has_them() {
-    let size = |keys: &[Key]| sent(ClusterVersion::V5, &pre_accept(keys, NodeSet::new())).len();
+    let size = |keys: &[Key]| sent(&pre_accept(keys, NodeSet::new())).len();
     assert!(size(route().keys()) + 24 <= size(&[key(7), key(8)]));
 }
 
@@ -92,9 +91,7 @@ fn a_delta_is_whole_only_with_all_its_shared_records() {
 #[test]
 fn a_header_names_the_transaction_of_its_message() {
     for message in compact_samples() {
-        for version in [ClusterVersion::V1, ClusterVersion::V4, ClusterVersion::V5] {
-            let mut bytes = Vec::new();
-            encode_for(version, &message, &mut bytes);
+        for bytes in [encoded(&message), sent(&message)] {
             let txn_id = match &message {
                 Message::Request(request) => Some(request.txn_id),
                 Message::Reply(reply) if bytes[1] > 1 => Some(reply.txn_id),
@@ -136,6 +133,6 @@ proptest! {
     fn values_with_any_common_prefix_come_back_equal(lengths in prop::collection::vec((0..80usize, 0..4usize), 0..8)) {
         let values = lengths.iter().map(|(same, other)| Bytes::from([vec![1u8; *same], vec![2u8; *other]].concat()));
         let message = reply(ReplyVerb::ReadOk(ReadOk::of((0..8).map(key).zip(values).collect())));
-        prop_assert_eq!(decode(&sent(ClusterVersion::V5, &message)), Ok(message));
+        prop_assert_eq!(decode(&sent(&message)), Ok(message));
     }
 }

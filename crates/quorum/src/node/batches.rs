@@ -21,7 +21,7 @@ use super::{Done, Effect, Failure, Outcome, PERIOD};
 use cql_txn::by_timestamp::{self, Undecodable, WriteOrigin};
 use cql_txn::{Storage, Table};
 use protocol::message::{EntryPosition, FetchEntries};
-use protocol::{Blob, Bytes, ClusterVersion, Entry, Key, Micros, NodeSet, Size, TableId, Token, invariant};
+use protocol::{Blob, Bytes, Entry, Key, Micros, NodeSet, Size, TableId, Token, invariant};
 use quorum_protocol::Consistency;
 use quorum_protocol::hardened::Mutant;
 use quorum_protocol::message::Write;
@@ -276,10 +276,10 @@ fn is_frozen(context: &Context, key: &Key) -> bool {
     frozen.is_some_and(|frozen| key.routing.token <= frozen.through)
 }
 
-/// `None` if not all nodes can read them yet.
+/// `None` only under a mutant.
 fn terms_of(context: &Context, origin: &WriteOrigin, writes: &Writes) -> Option<Terms> {
     let is_mutated = context.crypto.has(Mutant::BatchWritesByTimestamp);
-    (context.version >= Some(ClusterVersion::V4) && !is_mutated).then(|| Terms {
+    (!is_mutated).then(|| Terms {
         began: origin.at,
         timestamp: origin.timestamp,
         retention: batch_log::retention(context, writes),

@@ -51,8 +51,6 @@ pub(super) struct Context {
     /// See [`super::Input::Suspects`].
     pub(super) suspects: NodeSet,
     pub(super) distances: Distances,
-    /// See [`super::Input::Older`].
-    pub(super) older: NodeSet,
     /// See [`super::Input::Abandoned`].
     pub(super) abandoned: NodeSet,
     /// The epoch of the policy that each peer has announced.
@@ -106,7 +104,6 @@ impl Context {
             live: NodeSet::new(),
             suspects: NodeSet::new(),
             distances: Distances::default(),
-            older: NodeSet::new(),
             abandoned: NodeSet::new(),
             epochs: BTreeMap::new(),
             version: None,

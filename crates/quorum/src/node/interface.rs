@@ -185,8 +185,6 @@ pub enum Input {
     SchemaConfirmed,
     /// The active cluster version. A node that serves only hardened tables has none.
     Version(protocol::ClusterVersion),
-    /// The cluster has never left cluster version 1, in which quorum tables take no writes.
-    NeverWritten,
     /// The placement of quorum tables, and the first epoch of the move in progress or zero.
     Topology(Arc<Topology>, protocol::Epoch),
     /// The connected peers.
@@ -195,8 +193,6 @@ pub enum Input {
     Suspects(NodeSet),
     /// The round trips to the distant nodes. The nearest replicas are asked first.
     Distances(protocol::Distances),
-    /// The connected peers whose builds do not support cluster version 3.
-    Older(NodeSet),
     /// The fenced nodes that the operator removes or replaces. A refill of a quorum table waits for them only in
     /// shards where they still vote.
     Abandoned(NodeSet),

@@ -145,8 +145,7 @@ impl Node {
         self.replica.sealed(ticket)
     }
 
-    /// Gives this slice's small reads `bytes` for their answers, and its large reads as many. All connected peers must
-    /// take the messages of cluster version 4. With `None`, reads reserve nothing.
+    /// Gives this slice's small reads `bytes` for their answers, and its large reads as many. With `None`, reads reserve nothing.
     pub fn set_read_memory(&mut self, bytes: Option<usize>) {
         self.coordinator.memory.capacity = bytes;
     }
@@ -277,7 +276,6 @@ impl Node {
             }
             // Several workers report it, and it never falls.
             Input::Version(version) => context.version = context.version.max(Some(version)),
-            Input::NeverWritten => context.skip_quorum_refill(),
             Input::Topology(topology, moving) => context.set_topology(topology, moving),
             Input::Live(live) => {
                 let connected = live.without(&context.live);
@@ -290,7 +288,6 @@ impl Node {
             }
             Input::Distances(distances) => context.distances = distances,
             Input::Suspects(suspects) => context.suspects = suspects,
-            Input::Older(older) => context.older = older,
             Input::Abandoned(abandoned) => context.abandoned = abandoned,
             Input::Tick => self.tick(),
             Input::DataCentres(data_centres) => context.data_centres = data_centres,

@@ -93,7 +93,7 @@ impl Gossip {
             digest: context.policy.as_deref().map(Attestation::digest_of).unwrap_or_default(),
             received: context.received(true).unwrap_or(0),
             wall: context.now.wall.0,
-            version: context.version.map_or(0, |version| version as u8),
+            version: context.version.unwrap_or(protocol::ClusterVersion::FLOOR) as u8,
         };
         let signature = keys.secrets.sign(&attestation.message(keys.cluster, context.config.id, nonce));
         Reply::Attested { attestation, signature: Bytes::copy_of(&signature), policy }

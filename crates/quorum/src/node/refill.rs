@@ -97,13 +97,6 @@ impl Context {
         }
     }
 
-    /// Ends the refill of quorum tables, because this node cannot have acknowledged a write to one.
-    pub(super) fn skip_quorum_refill(&mut self) {
-        if !matches!(std::mem::replace(&mut self.refills.0[0], Refill::Complete), Refill::Complete) {
-            self.out.push(Effect::Refilled { is_hardened: false, doubtful: Vec::new() });
-        }
-    }
-
     /// Confirms the policy, or that there is none, once enough nodes agree. Until then, returns what it waits for.
     fn confirm_policy(&mut self) -> Option<String> {
         let own = self.config.id;
@@ -119,9 +112,8 @@ impl Context {
             self.confirm_tables(true);
             return None;
         }
-        // A cluster without hardened tables needs only a majority. An older build without a policy announces nothing.
-        let silent = self.older.iter().filter(|node| nodes.contains(*node) && !self.epochs.contains_key(node));
-        if self.policy.is_none() && 2 * (agreeing.len() + silent.count()) > nodes.len() {
+        // A cluster without hardened tables needs only a majority.
+        if self.policy.is_none() && 2 * agreeing.len() > nodes.len() {
             return None;
         }
         let missing = Vec::from_iter(nodes.without(&agreeing).iter().map(|node| node.0));

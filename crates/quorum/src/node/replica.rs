@@ -6,7 +6,7 @@ use super::{Culprit, Done, Effect, Outgoing, Signing, batch_log};
 use cql_txn::Storage;
 use hardened_server::{Forgery, Sealed};
 use protocol::message::{ListKeys, ReadRange};
-use protocol::{Bytes, ClusterVersion, Key, Micros, NodeId, RowFormat, TableId, invariant, paranoid};
+use protocol::{Bytes, Key, Micros, NodeId, RowFormat, TableId, invariant, paranoid};
 use quorum_protocol::codec::encoded;
 use quorum_protocol::format::Format;
 use quorum_protocol::hardened::envelope::{envelopes, write_validity};
@@ -258,7 +258,7 @@ impl Replica {
                 let bytes = if form == Form::Full { data.len() } else { bare.len() };
                 // The coordinator would discard the answer. Hashing and sending it for each attempt would delay the
                 // refusal, and the client would make further attempts meanwhile.
-                if bytes > DATA_MAX && context.version >= Some(ClusterVersion::V4) {
+                if bytes > DATA_MAX {
                     let (coordinator, id) = pending.origin;
                     return context.send_to(coordinator, Message::Dropped { id, cause: Cause::TooLarge });
                 }

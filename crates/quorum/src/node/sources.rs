@@ -7,7 +7,7 @@
 use super::context::Context;
 use cql_txn::Storage;
 use protocol::message::EntryPosition;
-use protocol::{ClusterVersion, Key, Micros, NodeId, NodeSet, Range, Shard, TableId, Token};
+use protocol::{Key, Micros, NodeId, NodeSet, Range, Shard, TableId, Token};
 use quorum_protocol::message::Source;
 use std::collections::BTreeMap;
 
@@ -189,9 +189,7 @@ impl Context {
     /// The cluster does not wait for a fenced node to store its epochs, nor for one that has returned but votes nowhere
     /// yet. Either may have the last copy of a write. The missing epochs would give it no further rows.
     pub(super) fn names_ranges(&self, table: TableId, peer: NodeId) -> bool {
-        !Storage::is_hardened(table)
-            && self.version >= Some(ClusterVersion::V4)
-            && (self.config.topology.map().fenced.contains(peer) || self.votes_nowhere(peer))
+        !Storage::is_hardened(table) && (self.config.topology.map().fenced.contains(peer) || self.votes_nowhere(peer))
     }
 
     /// Whether `peer` is dead, frozen or unable to read its tables. This only matters for a peer that has no vote.

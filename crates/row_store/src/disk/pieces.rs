@@ -174,11 +174,9 @@ mod tests {
 
     fn tree(name: &str, may_split: bool) -> TestTree {
         let test = TestTree::new(name, 1 << 20);
-        let large = LargeRows::new(usize::MAX, Box::new(|| {}));
         if may_split {
-            large.allow_pieces();
+            test.tree.sizes.get_or_init(|| LargeRows::new(usize::MAX, Box::new(|| {})).of_tree(0));
         }
-        test.tree.sizes.get_or_init(|| large.of_tree(0));
         test
     }
 

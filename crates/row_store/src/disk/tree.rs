@@ -65,7 +65,7 @@ pub(crate) struct Tree {
 impl Tree {
     /// `summary` for a write that adds index keys. The limit needs the same cluster version as values in pieces.
     pub(crate) fn with_term_limit(&self, summary: &Summary) -> Summary {
-        Summary { limits_terms: self.sizes.get().is_some_and(RowSizes::may_split), ..summary.clone() }
+        Summary { limits_terms: self.sizes.get().is_some(), ..summary.clone() }
     }
 
     /// Opens or creates the directory. Check it with [`Tables::read`] first, because lsm-tree trusts its metadata.
@@ -186,7 +186,7 @@ impl Tree {
                 }
             });
             let before = self.current().tables;
-            let changes = pieces::split(&before, sizes.is_some_and(RowSizes::may_split), changes);
+            let changes = pieces::split(&before, sizes.is_some(), changes);
             let shortened = changes.map(|change| {
                 change.map(|(key, value)| match shorten(&key) {
                     Some((short, rest)) => (short.into(), value.map(|value| [&rest[..], &value].concat().into())),

@@ -6,7 +6,7 @@
 use super::InputReader;
 use crate::{Outcome, Target, measure_memory};
 use auth::Payload;
-use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_diff, encode_diff_for, encode_for};
+use protocol::codec::{DecodeError, decode, decode_diff, encode, encode_compact, encode_diff, encode_diff_compact};
 use protocol::message::*;
 use protocol::*;
 use std::sync::Arc;
@@ -54,17 +54,11 @@ fn run(input: &[u8]) -> Outcome {
     }
 }
 
-/// The first cluster version that writes this version of a message or delta.
-fn cluster_version_of(form: u8) -> ClusterVersion {
-    ClusterVersion::at_most(if form >= 3 { form + 1 } else { form })
-}
-
 fn message(bytes: &[u8]) -> Outcome {
     match within_memory(bytes, || decode(bytes)) {
         Ok(message) => {
-            let version = cluster_version_of(bytes[1]);
             let mut again = Vec::new();
-            encode_for(version, &message, &mut again);
+            (if bytes[1] == 1 { encode } else { encode_compact })(&message, &mut again);
             let form = form_of(bytes, &again);
             assert!(decode(&again) == Ok(message), "the message does not round-trip: {}", again.escape_ascii());
             Outcome::of(&format!("message {} {form}", Outcome::letter(1 << (bytes[0] % 26))))
@@ -77,13 +71,10 @@ fn delta(bytes: &[u8]) -> Outcome {
     match within_memory(bytes, || decode_diff(TxnId::NONE, bytes)) {
         Ok(diff) => {
             let mut again = Vec::new();
-            encode_diff_for(
-                cluster_version_of(bytes[usize::from(diff.sharing.is_some())]),
-                TxnId::NONE,
-                &diff,
-                &[],
-                &mut again,
-            );
+            match bytes[usize::from(diff.sharing.is_some())] {
+                1 | 2 if diff.sharing.is_none() => encode_diff(&diff, &mut again),
+                _ => encode_diff_compact(TxnId::NONE, &diff, &[], &mut again),
+            }
             let given = [diff.txn.is_some(), diff.deps.is_some(), diff.outcome.is_some()];
             let form = form_of(bytes, &again);
             assert!(
@@ -168,7 +159,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let mut seeds: Vec<Vec<u8>> = messages.iter().map(|bytes| led(0, bytes)).collect();
     for message in samples() {
         let mut bytes = vec![0];
-        encode_for(ClusterVersion::V2, &message, &mut bytes);
+        encode_compact(&message, &mut bytes);
         seeds.push(bytes);
     }
     let payload: Vec<u8> =
@@ -178,13 +169,6 @@ fn seeds() -> Vec<Vec<u8>> {
         let mut bytes = vec![2];
         encode_diff(&diff, &mut bytes);
         seeds.push(bytes);
-    }
-    for message in samples() {
-        for version in [ClusterVersion::V4, ClusterVersion::V5] {
-            let mut bytes = vec![0];
-            encode_for(version, &message, &mut bytes);
-            seeds.push(bytes);
-        }
     }
     let mut header = [0; auth::frame::HEADER_LEN];
     header[..4].copy_from_slice(&auth::frame::MAGIC);

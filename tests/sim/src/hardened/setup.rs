@@ -146,7 +146,7 @@ impl Setup {
 
     /// What the administrator and the clients rely on.
     pub fn trust(mutant: Option<Mutant>) -> Trust {
-        Trust { cluster: CLUSTER, admin: KEYS.admin.public(), accepts_unsigned: false, mutant }
+        Trust { cluster: CLUSTER, admin: KEYS.admin.public(), mutant }
     }
 
     /// The client with an id from 1 to 4.

@@ -10,7 +10,7 @@ use protocol::NodeId;
 /// Percentages of the runs without an island, and of those with one.
 const BUNDLES_PERCENT: u32 = 90;
 const ISLAND_PERCENT: u32 = 30;
-/// Of the runs with bundles: those with many clients that queue at their keys, and those at cluster version 3.
+/// Of the runs with bundles: those with many clients that queue at their keys, and those whose bundles have the first format.
 const QUEUES_PERCENT: u32 = 12;
 const OLD_PERCENT: u32 = 10;
 /// Of those too: the runs with busy workers, and those that encode their messages and deltas.
@@ -54,7 +54,7 @@ impl Options {
         if self.can_lose_one_shard() && overrides.has_holds != Some(false) && rng.percent(OUTAGE_PERCENT) {
             self.add_shard_outage(rng);
         }
-        // A hold checks that no key waits for another member's, which only cluster version 4 promises.
+        // A hold checks that no key waits for another member's, which the first format of bundles does not promise.
         self.has_old_bundles = !self.has_holds && rng.percent(OLD_PERCENT);
         self.has_busy_workers = rng.percent(BUSY_PERCENT);
         self.has_encodings = rng.percent(ENCODINGS_PERCENT);

@@ -3,7 +3,7 @@
 use super::{Options, TICK};
 use command_store::{BacklogLimits, ProgressConfig, StoreConfig};
 use coordinator::{CoordinatorConfig, Privileged};
-use protocol::{ClusterVersion, Micros, NodeId, StoreId};
+use protocol::{Micros, NodeId, StoreId};
 use std::sync::Arc;
 
 impl Options {
@@ -74,7 +74,7 @@ impl Options {
             unheard_after: ticks(self.expire + self.skew),
             inquiries_max: self.inquiries_max,
             range_keys_min: 1,
-            version: if self.has_old_bundles { ClusterVersion::V3 } else { ClusterVersion::LATEST },
+            splits_bundles: !self.has_old_bundles,
             bundle_max: if self.has_bundles { 6 } else { 1 },
             key_in_flight_max: if self.key_in_flight_max == 0 { usize::MAX } else { self.key_in_flight_max },
             active_max: if self.under_way_max == 0 { usize::MAX } else { self.under_way_max },

@@ -35,7 +35,7 @@ pub(super) struct Host {
     gate: Gate<(NodeId, Message)>,
     /// The schema of the node's clients.
     pub(super) published: Arc<Schema>,
-    /// Whether the agent has been told that cluster version 6 is active.
+    /// Whether the agent has had its first report, which enables it.
     pub(super) has_leases: bool,
     /// Whether some effects of a step are still to be performed. One of them may step the agent again.
     is_stepping: bool,
@@ -164,21 +164,19 @@ impl World<'_> {
         if self.hosts.is_empty() || !state.is_up || self.changes.is_over {
             return;
         }
-        let allows_learners = self.founding().allows_learners;
-        let compares_rows = self.is_upgraded(node);
+        let shares_links = self.is_upgraded(node);
         let others_streamed = self.tables_streamed(node);
         let rebuilt = self.checks.rebuilds.get(&node).copied();
+        let hides_loss = self.changes.hides_losses;
         let host = &mut self.hosts[index];
         let report = || {
             let stores = state.stores.iter().map(|store| store.machine.report()).reduce(StoreReport::join);
+            let mut stores = stores.unwrap_or_default();
+            stores.unmarked_loss.take_if(|_| hides_loss);
             Local {
-                stores: stores.unwrap_or_default(),
+                stores,
                 is_enabled: true,
-                allows_learners,
-                compares_rows,
-                allows_identity: compares_rows,
-                allows_leases: compares_rows,
-                shares_links: compares_rows,
+                shares_links,
                 rebuilt,
                 awaited_sync: state.is_syncing.then_some(state.synced as u64),
                 is_able: true,
@@ -196,7 +194,7 @@ impl World<'_> {
             Some(Input::Message(_, cluster::Message::Links(_))) => None,
             _ => Some(Input::Local(report())),
         };
-        host.has_leases |= local.is_some() && compares_rows;
+        host.has_leases |= local.is_some();
         let distances = self.detectors.distances(node);
         let distances = (input.is_none() && !distances.is_empty()).then(|| Input::Distances(distances.clone()));
         let inputs = local.into_iter().chain(distances).chain(input);

@@ -11,8 +11,7 @@ use backup::wire::Probe;
 use backup::{Barrier, BarrierStep, Coverage, Merge, Round, Rules};
 use command_store::PauseStep;
 use protocol::{
-    Bytes, ClusterVersion, Hlc, Key, MemoryPartition, Micros, Mutant, NodeId, NodeSet, Range, RowFormat, StoreId,
-    Timestamp, TxnId,
+    Bytes, Hlc, Key, MemoryPartition, Micros, Mutant, NodeId, NodeSet, Range, RowFormat, StoreId, Timestamp, TxnId,
 };
 use row_store::{MemoryFiles, Rows};
 use std::collections::{BTreeMap, BTreeSet};
@@ -189,7 +188,7 @@ impl World<'_> {
         let attempt = Attempt {
             began: self.events,
             published: self.published_tables(),
-            barrier: Barrier::new(coverage.clone(), topology.epoch(), ClusterVersion::LATEST, &hooks),
+            barrier: Barrier::new(coverage.clone(), topology.epoch(), &hooks),
             coverage,
             round: None,
             rounds: 0,

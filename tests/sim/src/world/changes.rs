@@ -61,6 +61,8 @@ pub(super) struct Changes {
     pub(super) survey_rounds: u64,
     /// When each node learns that cluster version 4 is active, and from then on keeps its rows if it is fenced.
     pub(super) upgraded_at: Vec<u64>,
+    /// While set, no agent learns which shards a rebuild has started empty.
+    pub(super) hides_losses: bool,
     /// When the operator rebuilds the node that has lost its disk.
     rebuild_at: u64,
     purposes: Vec<Purpose>,
@@ -87,6 +89,7 @@ impl Changes {
             home: None,
             network: Network::new(stream(seed, 43), options),
             survey_rounds: [1, 3, 3, 6, 6, 6, 12, 12][stream(seed, 80).index(8)],
+            hides_losses: false,
             upgraded_at: draw_upgrades(&mut stream(seed, 81), options),
             rebuild_at: u64::MAX,
             purposes: Vec::new(),
@@ -133,7 +136,7 @@ impl World<'_> {
 
     /// Whether `node` knows that cluster version 4 is active.
     pub(super) fn is_upgraded(&self, node: NodeId) -> bool {
-        self.founding().allows_learners && self.time >= self.changes.upgraded_at[node.0 as usize - 1]
+        self.founding().is_upgraded && self.time >= self.changes.upgraded_at[node.0 as usize - 1]
     }
 
     /// The newest metadata that any node has adopted.
@@ -187,9 +190,9 @@ impl World<'_> {
             18..24 => self.run_ddl(at, "CREATE TABLE side.probe (k int PRIMARY KEY)"),
             24..28 => self.run_ddl(at, ["TRUNCATE side.probe", "DROP TABLE side.probe"][choice as usize % 2]),
             28 => self.run_ddl(at, "DROP KEYSPACE side"),
-            29..32 if self.is_upgraded(at) => self.step_agent(at, Some(Input::Change(0, Change::Keep(other)))),
-            32 if self.is_upgraded(at) => self.step_agent(at, Some(Input::Change(0, Change::Withdraw(other)))),
-            33 if self.founding().has_regions() && self.is_upgraded(at) => self.order_fencing(at, one),
+            29..32 => self.step_agent(at, Some(Input::Change(0, Change::Keep(other)))),
+            32 => self.step_agent(at, Some(Input::Change(0, Change::Withdraw(other)))),
+            33 if self.founding().has_regions() => self.order_fencing(at, one),
             _ => self.probe(anywhere),
         }
     }

@@ -12,7 +12,7 @@ use crate::node::Record;
 use crate::options::TICK;
 use cluster::time::Message as ClockMessage;
 use protocol::message::{BeginInvalidation, CommitInvalidate, Message, Request, Verb};
-use protocol::{Ballot, ClusterVersion, Hlc, NodeId, NodeSet, Route, Scope, TxnId};
+use protocol::{Ballot, Hlc, NodeId, NodeSet, Route, Scope, TxnId};
 use std::collections::BTreeMap;
 
 /// Ticks between the ticks of the timekeepers.
@@ -121,7 +121,7 @@ impl World<'_> {
         let voters = if owners.is_empty() { node.topology.voters() } else { owners };
         let was_confirmed = keeper.is_confirmed();
         let time_before = keeper.offsets().time;
-        let probe = keeper.tick(system, &node.clock, ClusterVersion::LATEST, &voters);
+        let probe = keeper.tick(system, &node.clock, &voters);
         let is_quiet = probe.is_some() && keeper.probes_only_neighbours();
         let left_out = if is_quiet { cluster::non_neighbours(&node.topology, id) } else { NodeSet::new() };
         let offsets = keeper.offsets();

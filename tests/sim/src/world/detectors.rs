@@ -7,7 +7,7 @@ use crate::options::{Detection, Options, TICK};
 use cluster::detector::{self, Detector, Local, Operations, Probe};
 use command_store::StoreInput;
 use coordinator::CoordinatorInput;
-use protocol::{ClusterVersion, Distances, Micros, NodeId, NodeSet, StoreId, Suspicions};
+use protocol::{Distances, Micros, NodeId, NodeSet, StoreId, Suspicions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ impl Host {
         }
         self.local.reads.oldest = Micros(time) - Micros(self.reads.first().map_or(time, |(start, _)| *start));
         self.local.syncs.oldest = Micros(time) - Micros(self.sync_started_at.unwrap_or(time));
-        self.detector.tick(Micros(time), ClusterVersion::LATEST, members, connected, self.local)
+        self.detector.tick(Micros(time), members, connected, self.local)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::World;
 use crate::node::Record;
 use protocol::message::Message;
-use protocol::{ClusterVersion, CommandDiff, NodeId, StoreId, TxnId, codec, excerpt};
+use protocol::{CommandDiff, NodeId, StoreId, TxnId, codec, excerpt};
 
 /// The simulated values are short.
 const EXCERPT_LENGTH_MIN: usize = 4;
@@ -11,7 +11,7 @@ const EXCERPT_LENGTH_MIN: usize = 4;
 impl World<'_> {
     pub(super) fn check_encoding(&mut self, message: &Message) {
         let mut bytes = Vec::new();
-        codec::encode_for(ClusterVersion::LATEST, message, &mut bytes);
+        codec::encode_compact(message, &mut bytes);
         if codec::decode(&bytes).as_ref() != Ok(message) {
             self.ghost.violate("I12", format!("{message:?} does not survive its encoding"));
         }
@@ -40,7 +40,7 @@ impl World<'_> {
     fn recoded(&mut self, node: NodeId, store: StoreId, id: TxnId, diff: &CommandDiff) -> CommandDiff {
         let body = self.node(node).stores[usize::from(store.0)].machine.journalled_body(id, diff);
         let mut bytes = Vec::new();
-        codec::encode_diff_for(ClusterVersion::LATEST, id, diff, &[], &mut bytes);
+        codec::encode_diff_compact(id, diff, &[], &mut bytes);
         let decoded = codec::decode_diff(id, &bytes).expect("an encoded delta decodes");
         let shortened = excerpt::shorten(&decoded, body, EXCERPT_LENGTH_MIN);
         self.counters.add("outcome refers to its body", u64::from(shortened.is_some()));

@@ -14,7 +14,7 @@ use crate::rows::{SimRows, files_of};
 use cluster::{NodeRebuild, Register};
 use coordinator::{CoordinatorConfig, Copied, Rebuilt};
 use protocol::message::Message;
-use protocol::{BatchNumber, ClusterVersion, Effect, Effects, Epoch, Micros, NodeId, Range, StoreId, Topology};
+use protocol::{BatchNumber, Effect, Effects, Epoch, Micros, NodeId, Range, StoreId, Topology};
 use std::sync::Arc;
 
 /// Ticks between steps of the rebuild.
@@ -151,7 +151,7 @@ impl World<'_> {
         let nonce = (self.time + TICK / 2) as u32;
         let mut machine = NodeRebuild::new(config, self.options.language.semantics(), hooks, schema, nonce);
         for peer in self.options.node_ids() {
-            machine.on_admitted(peer, ClusterVersion::LATEST as u8);
+            machine.on_admitted(peer);
         }
         self.rebuilding = Some((node, Vec::new()));
         RebuildProcess { node, machine, clock_error, rows: Vec::new(), polls: 0 }
@@ -207,7 +207,7 @@ impl World<'_> {
             self.ghost.gc_watermarks.extend(lost.map(|range| (*range, part.gc_before)));
         }
         self.rebuilding = None;
-        process.rows.extend(rebuilt.last_entries(ClusterVersion::LATEST));
+        process.rows.extend(rebuilt.gaps.clone());
         self.restart_rebuilt(node, &rebuilt, std::mem::take(&mut process.rows));
         Some(rebuilt.lost)
     }
@@ -247,16 +247,13 @@ impl World<'_> {
         new.incarnation = old.incarnation + 1;
         new.topology = Arc::clone(&old.topology);
         let format = options.language.format();
-        let partitions: Vec<_> =
-            rows.into_iter().map(|copied| copied.into_entries(&*format).expect("a known format")).collect();
         for (state, store) in new.stores.iter_mut().zip((0..).map(StoreId)) {
-            let own = partitions.iter().filter(|(key, _)| slices.store_of(key.routing) == store);
-            let entries = own.flat_map(|(key, entries)| entries.iter().map(|entry| (key.clone(), entry.clone())));
+            let entries = rows.iter().filter(|(key, _)| slices.store_of(key.routing) == store).cloned();
             state.rows = SimRows::open(&options, store, files_of(&*format, entries));
         }
         new.log = vec![Record::Reserved(rebuilt.reserved)];
         for store in 0..options.store_count {
-            if let Some(bound) = rebuilt.lost_before(ClusterVersion::LATEST) {
+            if let Some(bound) = rebuilt.lost_before {
                 let (id, diff) = command_store::lost(node, &rebuilt.lost, bound);
                 new.log.push(Record::Delta(StoreId(store), BatchNumber(0), id, Box::new(diff)));
             }

@@ -2,7 +2,7 @@
 
 use super::script::{Cluster, LIAR, OTHER, START, assert_only_the_mutant_fails, encoded};
 use protocol::{Bytes, Micros, NodeId};
-use quorum::hardened::{Attestation, Command, Draft, Mutant, Order, Policy, Progress, Survey, Trust};
+use quorum::hardened::{Attestation, Command, Draft, Mutant, Order, Policy, Progress, Survey};
 use quorum::message::{MALFORMED, Reply, Request};
 use sim::hardened::Setup;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ fn a_relay_cannot_pass_for_nodes_that_do_not_sign() {
         }),
         _ => None,
     };
-    assert!(cluster.roll_out(echo).unwrap_err().contains("not signed"));
+    assert!(cluster.roll_out(echo).unwrap_err().contains("of the 4 nodes are needed"));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn an_older_policy_is_not_current_until_all_but_f_members_say_so() {
     cluster.sign(add_table);
     cluster.roll_out(|_, _| None).unwrap();
     cluster.run_only(&[0, 1, 2, 3]);
-    let mut survey = Survey::after(Trust { accepts_unsigned: true, ..Setup::trust(None) }, [1; 16], Arc::clone(&first));
+    let mut survey = Survey::after(Setup::trust(None), [1; 16], Arc::clone(&first));
     let request = survey.request().to_vec();
     survey.on_reply(NodeId(LIAR), Ok(&encoded(&forged(&first, NodeId(LIAR), &request).unwrap())));
     for (node, is_enough) in [(NodeId(3), false), (NodeId(1), true)] {

@@ -115,7 +115,7 @@ fn a_replica_sends_no_hardened_answer_that_its_proxy_would_discard() {
     let refusal = script.try_read_hardened(1);
     assert!(matches!(&refusal, Progress::Refused(why) if why.to_string().contains(ANSWER_TOO_LARGE)), "{refusal:?}");
     for node in 0..4 {
-        script.give(node, Input::Version(ClusterVersion::V4));
+        script.give(node, Input::Version(ClusterVersion::FLOOR));
     }
     script.drops = |message| {
         assert!(!matches!(message, Message::Response { .. }), "a replica has answered");

@@ -3,7 +3,6 @@
 use super::script::{Script, assert_only_the_mutant_fails, nodes};
 use protocol::{ClusterVersion, Micros};
 use quorum::hardened::Mutant;
-use quorum::message::Message;
 use quorum::{Consistency, Input, Outcome};
 
 const QUORUM: Consistency = Consistency::QUORUM;
@@ -71,20 +70,10 @@ fn a_refill_takes_the_last_copy_from_a_fenced_node_that_is_stuck_in_an_old_epoch
     script.empty(1);
     script.wait();
     assert!(script.hosts[1].is_incomplete[0], "an earlier release could not decode the request");
-    script.give(1, Input::Version(ClusterVersion::V4));
+    script.give(1, Input::Version(ClusterVersion::FLOOR));
     script.pass_tenths(400, &[]);
     assert!(!script.hosts[1].is_incomplete[0] && script.stores(1, 1));
     assert!(script.hosts[1].doubtful.is_empty());
-}
-
-#[test]
-fn a_cluster_at_version_1_has_nothing_to_refill() {
-    let mut script = with_one_copy_left(None);
-    assert!(script.hosts[1].is_incomplete[0]);
-    script.give(1, Input::NeverWritten);
-    assert!(!script.hosts[1].is_incomplete[0]);
-    assert!(script.hosts[1].doubtful.is_empty());
-    assert!(script.node(1).refill_wait().is_none_or(|wait| !wait.contains("q.t")));
 }
 
 #[test]
@@ -111,19 +100,6 @@ fn an_acknowledgement_from_before_the_loss_does_not_count_after_the_refill() {
         script.give(node.0, input);
     }
     assert!(matches!(script.outcome, Some(Outcome::Failed(_))), "{:?}", script.outcome);
-}
-
-#[test]
-fn an_older_build_gets_released_pages_and_none_from_an_incomplete_replica() {
-    let mut script = with_one_copy_left(None);
-    let mut pages_from = |node| {
-        script.give(node, Input::Older(nodes(&[3 - node])));
-        script.slow = nodes(&[3 - node]);
-        script.compare(3 - node, node);
-        script.take_pages()
-    };
-    assert!(matches!(pages_from(2)[..], [Message::Compared { source: None, .. }]));
-    assert_eq!(pages_from(1), []);
 }
 
 #[test]

@@ -239,7 +239,7 @@ fn a_move_merges_a_returned_node_that_is_stuck_in_an_old_epoch() {
     script.take_held();
     script.fence(2);
     script.hosts[2].is_stuck = true;
-    script.give(0, Input::Version(protocol::ClusterVersion::V4));
+    script.give(0, Input::Version(protocol::ClusterVersion::FLOOR));
     script.unfence(2);
     script.begin_move(&[0]);
     script.retire(&[]);
@@ -276,7 +276,7 @@ fn a_move_takes_what_a_returned_node_has_although_its_refill_is_stuck() {
     script.take_held();
     script.fence(2);
     script.hosts[2].is_stuck = true;
-    script.give(0, Input::Version(protocol::ClusterVersion::V4));
+    script.give(0, Input::Version(protocol::ClusterVersion::FLOOR));
     script.unfence(2);
     script.begin_move(&[0]);
     script.retire(&[]);

@@ -6,7 +6,7 @@ use protocol::{
     Bytes, ClusterVersion, Epoch, Key, Micros, NodeId, NodeSet, Now, Range, Replicas, Shard, ShardMap, Token, Topology,
 };
 use quorum::hardened::{Mutant, Operation, Options, Progress, Verifier};
-use quorum::message::{Cause, Interval, Message, Waiter};
+use quorum::message::{Cause, Message, Waiter};
 use quorum::mode_change::PageRequest;
 use quorum::{Config, Consistency, Done, Effect, Input, Node, Outcome, Query, Submission};
 use sim::hardened::{Setup, Store};
@@ -260,15 +260,6 @@ impl Script {
         std::mem::take(&mut self.held)
     }
 
-    /// Takes the pages of comparisons that were held back, and drops all other messages.
-    pub(super) fn take_pages(&mut self) -> Vec<Message> {
-        let messages = self.take_held().into_iter().filter_map(|(_, input)| match input {
-            Input::Message(_, page @ Message::Compared { .. }) => Some(page),
-            _ => None,
-        });
-        messages.collect()
-    }
-
     /// Lets ten seconds pass. The nodes in `paused` get no tick.
     pub(super) fn wait_without(&mut self, paused: &[u32]) {
         self.pass_tenths(100, paused);
@@ -467,15 +458,6 @@ impl Script {
     pub(super) fn stores(&self, id: u32, partition: u8) -> bool {
         let read = |store: &Store| store.read(&self.key(partition), &Query::of_name(ROW).encode(), START);
         read(&self.hosts[id as usize].store) != read(&Store::default())
-    }
-
-    /// Asks a node for the first page of the quorum table in the name of another.
-    pub(super) fn compare(&mut self, from: u32, to: u32) {
-        let interval = Interval { from: EntryPosition::start_of(self.key(0)), to: None };
-        self.give(
-            to,
-            Input::Message(NodeId(from), Message::Compare { id: 0, interval, leaves: Vec::new(), ranges: Vec::new() }),
-        );
     }
 
     fn hardened_key(&self, partition: u8) -> Key {

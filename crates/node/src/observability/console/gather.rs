@@ -6,7 +6,7 @@ use super::message::{Body, Message};
 use super::report::Page;
 use super::{Console, state};
 use crate::observability::sources::Sources;
-use protocol::{ClusterVersion, NodeId};
+use protocol::NodeId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -71,12 +71,6 @@ impl Console {
             }
             if view.presence.is_down(node) {
                 return Err("it is not connected");
-            }
-            if *view.cluster_version.borrow() < ClusterVersion::V3 {
-                return Err("nodes report to other consoles from cluster version 3 on");
-            }
-            if page == Page::Requests && *view.cluster_version.borrow() < ClusterVersion::V5 {
-                return Err("its requests need cluster version 5; finish the upgrade, and remove any hold_version");
             }
             if view.links.with(node, |link| link.try_send(&request).is_ok()) != Some(true) {
                 return Err("the queue to it is full");

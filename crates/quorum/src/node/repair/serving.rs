@@ -24,7 +24,7 @@ pub(super) struct Served {
     to: Option<EntryPosition>,
     leaves: Vec<Digest>,
     /// This node's state when it chose the ranges, unless the peer's build cannot decode that.
-    source: Option<Source>,
+    source: Source,
 }
 
 /// The scan that `peer` asks for. Only a request for a quorum table can name its `ranges`.
@@ -53,16 +53,12 @@ impl Repair {
         let is_new = self.served.values().all(|served| served.origin != origin);
         let is_valid = has_capacity && is_new && matches!(leaves.len(), 0 | LEAVES);
         let source = context.as_source(interval.from.key.table);
-        let is_older = context.older.contains(origin.0);
-        // The build of a peer is known only while it is connected. An older one would take this replica for complete.
-        let is_understood = context.is_live(origin.0) && (source.is_complete || !is_older);
         if is_valid
-            && is_understood
+            && context.is_live(origin.0)
             && let Some(fetch) = requested_scan(context, origin.0, &interval.from, ranges)
         {
             let ticket = context.next_id();
-            self.served
-                .insert(ticket, Served { origin, to: interval.to, leaves, source: (!is_older).then_some(source) });
+            self.served.insert(ticket, Served { origin, to: interval.to, leaves, source });
             context.out.push(Effect::Scan(ticket, interval.from.key.table, fetch));
         }
     }
@@ -106,6 +102,6 @@ impl Repair {
             _ => return,
         }
         let Served { origin: (peer, id), to, source, .. } = served;
-        context.send_to(peer, Message::Compared { id, to, root, entries, source });
+        context.send_to(peer, Message::Compared { id, to, root, entries, source: Some(source) });
     }
 }

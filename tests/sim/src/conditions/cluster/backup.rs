@@ -89,7 +89,7 @@ impl Cluster {
         self.schema = Arc::new(schema);
         for node in self.nodes().iter() {
             self.give(node, Input::Schema(Arc::clone(&self.schema)));
-            self.give(node, Input::Version(ClusterVersion::V4));
+            self.give(node, Input::Version(ClusterVersion::FLOOR));
         }
     }
 

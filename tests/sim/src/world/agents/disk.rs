@@ -102,10 +102,9 @@ impl World<'_> {
                 (job, false)
             }
             Effect::Flush(job) => {
-                let is_upgraded = self.is_upgraded(node);
                 let state = self.node(node);
                 // A real node replays no write that a checkpoint covers. Only a comparison of rows relies on that.
-                if is_upgraded && state.topology.shards().iter().any(|shard| shard.has_fenced(node)) {
+                if state.topology.shards().iter().any(|shard| shard.has_fenced(node)) {
                     state.erased_after = state.log.len();
                 }
                 (job, state.write_rows())

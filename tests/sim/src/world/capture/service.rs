@@ -134,7 +134,6 @@ impl World<'_> {
             }
             Request::Install { schema, .. } => {
                 let schema = Schema::decode(&schema).expect("a valid schema");
-                let schema = backup::serve::installed(schema, &self.host(node).published);
                 let Proposal { keys, body } = Proposal::install(&schema, None);
                 return self.write_schema(node, call, Some(schema.version), keys, body);
             }
@@ -164,7 +163,7 @@ impl World<'_> {
             node,
             cluster_id: CLUSTER_ID.map(|byte| format!("{byte:02x}")).concat(),
             cluster_name: "simulated".to_owned(),
-            metadata: self.host(node).agent.cluster().metadata.encode_without_identity().into(),
+            metadata: self.host(node).agent.cluster().metadata.encode_for_backups(ClusterVersion::FLOOR).into(),
             schema: self.host(node).published.encode().into(),
             now: Hlc(self.node(node).now(time).wall.0),
             mark: self.capture().marks.get(&node).copied(),

@@ -205,7 +205,6 @@ fn losing_a_promoted_joiner_cancels_the_move_unaided() {
 fn a_returning_node_keeps_its_rows_and_agents_propose_nothing_while_a_disk_is_lost() {
     let script = |mutant| {
         let mut scene = Scene::new(with_small_journals(3), mutant);
-        scene.world.changes.upgraded_at.fill(u64::MAX);
         scene.write(1)?;
         scene.run_for(500)?;
         scene.fence(3, Outage::Dead, 1)?;
@@ -221,24 +220,6 @@ fn a_returning_node_keeps_its_rows_and_agents_propose_nothing_while_a_disk_is_lo
         scene.finish()
     };
     check(script, &[(Mutant::FencedNodeErasesAtOnce, "T-KEEP"), (Mutant::ProposesWithoutQuorum, "T-ADMIT")]);
-}
-
-#[test]
-fn a_row_that_was_deleted_while_a_node_was_fenced_stays_deleted_before_cluster_version_4() {
-    let script = |mutant| {
-        let mut scene = Scene::new(with_small_journals(3), mutant);
-        scene.world.changes.upgraded_at.fill(u64::MAX);
-        scene.change_cells(1, "INSERT INTO lists.cells (k, c, v) VALUES (1, 1, 1)")?;
-        scene.run_for(1000)?;
-        scene.fence(3, Outage::Dead, 1)?;
-        scene.change_cells(1, "DELETE FROM lists.cells WHERE k = 1")?;
-        scene.run_for(2000)?;
-        scene.world.end_outage(NodeId(3));
-        scene.until("the return", |cluster| cluster.state_of(NodeId(3)) == "normal")?;
-        scene.world.divergent_cell().map_or(Ok(()), Err)?;
-        scene.finish()
-    };
-    check(script, &[(Mutant::StaleRowsKept, "its writes give")]);
 }
 
 #[test]

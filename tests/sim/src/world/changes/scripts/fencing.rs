@@ -10,8 +10,8 @@ use protocol::{Mutant, NodeId};
 impl Scene {
     /// Only nodes 1 and 2 have an acknowledged write when node 1 dies and the others begin to fence it. Node 3 goes on
     /// missing the write until the network's rule is removed.
-    fn bypass_a_holder(allows_learners: bool, mutant: Option<Mutant>) -> Result<Self, String> {
-        let mut scene = Self::new(Founding { allows_learners, ..Founding::new(3, 3) }, mutant);
+    fn bypass_a_holder(is_upgraded: bool, mutant: Option<Mutant>) -> Result<Self, String> {
+        let mut scene = Self::new(Founding { is_upgraded, ..Founding::new(3, 3) }, mutant);
         scene.world.begin_outage(NodeId(3), Outage::Dead);
         scene.write(1)?;
         scene.run_for(200)?;
@@ -37,9 +37,9 @@ impl Scene {
 
 #[test]
 fn a_write_survives_the_loss_of_one_holders_disk_while_the_other_is_being_fenced() {
-    for allows_learners in [true, false] {
+    for is_upgraded in [true, false] {
         let script = |mutant| {
-            let mut scene = Scene::bypass_a_holder(allows_learners, mutant)?;
+            let mut scene = Scene::bypass_a_holder(is_upgraded, mutant)?;
             scene.world.wipe(NodeId(2));
             scene.world.network.rule = None;
             scene.world.end_outage(NodeId(1));

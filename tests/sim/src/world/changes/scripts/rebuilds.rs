@@ -115,13 +115,13 @@ fn a_rebuilt_node_reports_nothing_of_a_lost_write_until_the_loss_is_marked() -> 
     let mut scene = Scene::with_solo_and_pair(None, true, 1)?;
     let stuck = scene.lose_one_of_two_shards("Apply", &[2, 3, 5])?;
     // The node then proposes no mark, as if the metadata had no quorum.
-    scene.world.changes.upgraded_at[4] = u64::MAX;
+    scene.world.changes.hides_losses = true;
     scene.world.end_outage(NodeId(5));
     scene.world.end_outage(NodeId(3));
     scene.run_for(3000)?;
     assert!(scene.world.newest_cluster().metadata.map.losses.is_empty());
     assert_eq!(row_count(&scene.world, 2, &scene.key_on("pair", &[2, 3])), 0);
-    scene.world.changes.upgraded_at[4] = 0;
+    scene.world.changes.hides_losses = false;
     scene.until_pair_is_written()?;
     scene.until("the rejoin and the removal of the mark", |cluster| cluster.metadata.map.losses.is_empty())?;
     scene.finish_with_return_of(3, stuck)
