@@ -5,7 +5,6 @@ use crate::envelope::{Header, Prefix, opcode};
 use crate::error::Error;
 use crate::limits::admission::Permit;
 use crate::limits::load::Load;
-use crate::requests::Running;
 use crate::statistics::ANONYMOUS;
 use cql_txn::roles::Actor;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -59,13 +58,7 @@ pub(crate) struct Retry {
     pub(crate) permit: Permit,
     pub(crate) header: Header,
     pub(crate) body: Vec<u8>,
-    /// The connection's keyspace when the request arrived.
-    pub(crate) keyspace: Option<Rc<str>>,
-    /// After a refresh, whether the node has every schema change that was committed before the request arrived.
-    pub(crate) renewed: Option<bool>,
-    pub(crate) progress: Option<Box<crate::session::Progress>>,
-    /// Present once the request is listed.
-    pub(crate) running: Option<Running>,
+    pub(crate) history: crate::session::History,
 }
 
 impl std::fmt::Debug for Retry {

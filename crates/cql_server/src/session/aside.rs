@@ -1,7 +1,7 @@
 //! Finds and binds the statement of a request, on another thread if that would hold up the worker.
 
-use super::Session;
 use super::retry::Deferral;
+use super::{Attempt, Halt};
 use crate::batch::{Batch, Sent, TEXT_FACTOR};
 use crate::error::Error;
 use crate::request::Request;
@@ -58,10 +58,10 @@ fn another_request() -> Error {
     Error::Server("internal error: a request has changed while it waited".into())
 }
 
-impl Session {
+impl Attempt<'_> {
     /// Defers the request until `work` is done. Work may hold much memory, so a request first waits for its turn without it.
-    fn aside(&self, work: impl FnOnce(&Compiler, Request<'_>) -> Result<Ready, Error> + Send + 'static) -> Error {
-        if self.progress.is_none() {
+    fn aside(&self, work: impl FnOnce(&Compiler, Request<'_>) -> Result<Ready, Error> + Send + 'static) -> Halt {
+        if self.history.progress.is_none() {
             return self.defer(Deferral::Memory);
         }
         let compiler = Compiler {
@@ -76,7 +76,7 @@ impl Session {
     /// The request's statement, if another thread has compiled or bound it and the schema has not changed since.
     #[inline]
     pub(super) fn ready_statement(&mut self, target: Target<'_>) -> Result<Option<Arc<Statement>>, Error> {
-        let Some(progress) = &mut self.progress else { return Ok(None) };
+        let Some(progress) = &mut self.history.progress else { return Ok(None) };
         let statement = match progress.ready.take() {
             Some(Ready::Compiled(statement, Some(hash))) => self.server.statements().offer(hash, *statement),
             Some(Ready::Compiled(statement, None)) => statement.into(),
@@ -92,7 +92,7 @@ impl Session {
 
     /// The binding that goes with [`Self::ready_statement`].
     pub(super) fn ready_binding(&mut self) -> Option<Box<Binding>> {
-        if let Ready::Bound(_, binding) = self.progress.as_mut()?.ready.take()? { Some(binding) } else { None }
+        if let Ready::Bound(_, binding) = self.history.progress.as_mut()?.ready.take()? { Some(binding) } else { None }
     }
 
     pub(super) fn text_statement(
@@ -100,18 +100,18 @@ impl Session {
         text: &str,
         keyspace: Option<&str>,
         target: Target<'_>,
-    ) -> Result<Arc<Statement>, Error> {
+    ) -> Result<Arc<Statement>, Halt> {
         let statements = self.server.statements();
         if !statements.is_long(text.len(), target.schema) {
-            return statements.text(text, keyspace, target);
+            return Ok(statements.text(text, keyspace, target)?);
         }
         let hash = (text.len() <= 2 * JOINED_BYTES_MAX).then(|| statements.hash(text, keyspace));
         let known = hash.and_then(|hash| statements.cached(hash, text, keyspace, target));
         known.ok_or_else(|| self.compile_aside(text, keyspace, hash))
     }
 
-    fn compile_aside(&self, text: &str, keyspace: Option<&str>, hash: Option<u64>) -> Error {
-        if self.progress.is_none() {
+    fn compile_aside(&self, text: &str, keyspace: Option<&str>, hash: Option<u64>) -> Halt {
+        if self.history.progress.is_none() {
             return self.defer(Deferral::Memory);
         }
         let text = text.to_owned();
@@ -125,19 +125,19 @@ impl Session {
         text: &str,
         keyspace: Option<&str>,
         target: Target<'_>,
-    ) -> Result<Arc<Statement>, Error> {
+    ) -> Result<Arc<Statement>, Halt> {
         if let Some(statement) = self.ready_statement(target)?.and_then(Arc::into_inner) {
-            return self.server.statements().keep(statement);
+            return Ok(self.server.statements().keep(statement)?);
         }
-        let keyspace = keyspace.or(self.keyspace.as_deref());
+        let keyspace = keyspace.or(self.history.keyspace.as_deref());
         if self.server.statements().is_long(text.len(), target.schema) {
             return Err(self.compile_aside(text, keyspace, None));
         }
-        self.server.statements().prepare(text, keyspace, target)
+        Ok(self.server.statements().prepare(text, keyspace, target)?)
     }
 
     #[inline]
-    pub(super) fn prepared_statement(&self, id: &[u8], target: Target<'_>) -> Result<Arc<Statement>, Error> {
+    pub(super) fn prepared_statement(&self, id: &[u8], target: Target<'_>) -> Result<Arc<Statement>, Halt> {
         let known = self.server.statements().prepared(id, target)?;
         if known.generation() == target.generation() {
             return Ok(known);
@@ -145,7 +145,7 @@ impl Session {
         Err(self.aside(move |compiler, _| compiler.whole(known.text(), known.keyspace()).map(Ready::Renewed)))
     }
 
-    pub(super) fn batch_statement(&self, batch: &Batch<'_>, target: Target<'_>) -> Result<Arc<Statement>, Error> {
+    pub(super) fn batch_statement(&self, batch: &Batch<'_>, target: Target<'_>) -> Result<Arc<Statement>, Halt> {
         let mut prepared = Vec::new();
         let mut text_bytes = 0;
         for sent in batch.members() {
@@ -153,14 +153,14 @@ impl Session {
                 Sent::Text(text) => text_bytes += text.len(),
                 Sent::Prepared(id) => {
                     let statement = self.prepared_statement(id, target)?;
-                    self.metadata.check(&statement)?;
+                    self.session.metadata.check(&statement)?;
                     prepared.push(statement);
                 }
             }
         }
         let prepared_bytes: usize = prepared.iter().map(|statement| statement.text().len()).sum();
         let mut prepared = prepared.into_iter();
-        let keyspace = batch.parameters.keyspace.or(self.keyspace.as_deref());
+        let keyspace = batch.parameters.keyspace.or(self.history.keyspace.as_deref());
         let most = self.server.txn_max().saturating_mul(TEXT_FACTOR);
         if prepared_bytes <= JOINED_BYTES_MAX && !self.server.statements().is_long(text_bytes, target.schema) {
             let (text, keyspace) = batch.join(most, |sent| match sent {
@@ -181,7 +181,7 @@ impl Session {
     }
 
     /// Defers the request until its values are bound to `statement`.
-    pub(super) fn bind_aside(&self, statement: &Arc<Statement>) -> Error {
+    pub(super) fn bind_aside(&self, statement: &Arc<Statement>) -> Halt {
         let statement = Arc::clone(statement);
         let moment = self.server.moment();
         let bytes_max = self.server.config().result_max_bytes;

@@ -1,6 +1,6 @@
 //! Answers EXPLAIN. With ANALYZE it also runs a statement that only reads, through all its pages, and discards the rows.
 
-use super::{INLINE_PLAN_BYTES, Session};
+use super::{Attempt, Halt, INLINE_PLAN_BYTES};
 use crate::backend::{Form, QuorumOptions};
 use crate::error::Error;
 use crate::reply::{Reply, ReplyOptions, dropped};
@@ -31,16 +31,16 @@ const SPLIT_WAIT: Duration = Duration::from_secs(10);
 const SPLIT: &str = "not run: this is a part of a batch or transaction after EXPLAIN, which the client has split at its \
      semicolons, as cqlsh does; use `accordd cql` or a driver";
 
-impl Session {
+impl Attempt<'_> {
     /// Refuses the pieces of an explained block that was split. Otherwise the writes after its first semicolon would run.
     pub(super) fn refuse_split_explain(&mut self, text: &str) -> Result<(), Error> {
         if !text.trim_end().ends_with(';') {
             return Ok(());
         }
-        if let Some(since) = self.split_explain.take().filter(|since| since.elapsed() < SPLIT_WAIT) {
-            self.split_explain = Some(since).filter(|_| !cql_txn::ends_block(text));
+        if let Some(since) = self.session.split_explain.take().filter(|since| since.elapsed() < SPLIT_WAIT) {
+            self.session.split_explain = Some(since).filter(|_| !cql_txn::ends_block(text));
         } else if cql_txn::explains_block(text) && !cql_txn::ends_block(text) {
-            self.split_explain = Some(Instant::now());
+            self.session.split_explain = Some(Instant::now());
         } else {
             return Ok(());
         }
@@ -55,7 +55,7 @@ impl Session {
         values: &[Value<'_>],
         parameters: &Parameters<'_>,
         reply_options: ReplyOptions,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Halt> {
         let explained = &explain.statement;
         self.authorize(explained)?;
         let prepared = scan::prepared(explained)?;
@@ -66,13 +66,13 @@ impl Session {
         let too_large =
             || Error::Invalid("the statement is too large to explain; try it with fewer or shorter values".into());
         if prepared.is_costly(bytes) {
-            return Err(too_large());
+            return Err(too_large().into());
         }
         let quorum = self.quorum_options(prepared, parameters, reply_options.asked)?;
         let moment = self.server.moment();
         let version = self.server.backend().cluster_version();
         let mut properties = match prepared.explain(values, &moment, schema, version, INLINE_PLAN_BYTES) {
-            Err(error) if cql_txn::is_plan_too_large(&error) => return Err(too_large()),
+            Err(error) if cql_txn::is_plan_too_large(&error) => return Err(too_large().into()),
             properties => properties?,
         };
         let page_size = parameters.page.size.unwrap_or(PAGE_ROWS);
@@ -95,8 +95,8 @@ impl Session {
             return Ok(());
         }
         let snapshot = self.snapshot_of(explained, prepared, schema, parameters)?;
-        let mut reply =
-            self.outside_accord(self.reply(statement, reply_options, TxnKind::Read, bytes)?, prepared, quorum);
+        let reply = self.reply(statement, reply_options, TxnKind::Read, bytes)?;
+        let mut reply = self.outside_accord(reply, prepared, quorum);
         reply.running.enter(Phase::Reading);
         reply.snapshot = snapshot;
         reply.accesses = Some(BTreeSet::new());

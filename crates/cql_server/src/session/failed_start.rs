@@ -4,7 +4,7 @@
 //! A driver spreads its statements over the nodes, so all its connections must learn of the start and of its end. In a
 //! cluster those statements therefore get the one error on which drivers try every other node.
 
-use super::{Session, interactive};
+use super::{Attempt, interactive};
 use crate::error::Error;
 use crate::request::Parameters;
 use crate::statement::{Plan, Statement};
@@ -36,7 +36,7 @@ fn writes(statement: &Statement) -> bool {
     }
 }
 
-impl Session {
+impl Attempt<'_> {
     /// Passes the `error` for a `text` that cannot be prepared. A client that sends a state watches its transaction itself.
     pub(super) fn note_malformed_start(&mut self, text: &str, parameters: &Parameters<'_>, error: Error) -> Error {
         if parameters.transaction.is_some() || !is_meant_to_start(text) {
@@ -48,7 +48,7 @@ impl Session {
     /// Returns the `error` to send. Only a change makes the driver try the next node, because a request that is pinned to
     /// this node would come back until it times out.
     fn set_failed_start(&mut self, has_failed: bool, error: Error) -> Error {
-        let is_change = std::mem::replace(&mut self.has_failed_start, has_failed) != has_failed;
+        let is_change = std::mem::replace(&mut self.session.has_failed_start, has_failed) != has_failed;
         if is_change && self.server.backend().nodes().len() > 1 { Error::Stopping(error.to_string()) } else { error }
     }
 
@@ -62,7 +62,7 @@ impl Session {
             let is_start = matches!(control, Control::Start | Control::StartReadOnly);
             return Err(self.set_failed_start(is_start, interactive::lacks_state()));
         }
-        if self.has_failed_start && parameters.transaction.is_none() && writes(statement) {
+        if self.session.has_failed_start && parameters.transaction.is_none() && writes(statement) {
             return Err(Error::Invalid(NOT_RUN.into()));
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Runs a query of the feed.
 
-use super::Session;
+use super::{Attempt, Halt};
 use crate::error::Error;
 use crate::limits::load::Weight;
 use crate::local_reply::LocalReply;
@@ -9,17 +9,17 @@ use crate::system::feed::FeedRead;
 use crate::system::{Filter, SystemSelect};
 use cql_txn::{Page, Value};
 
-impl Session {
+impl Attempt<'_> {
     pub(super) fn read_feed(
-        &self,
+        &mut self,
         select: &SystemSelect,
         values: &[Value<'_>],
         page: Page<'_>,
         reply: LocalReply,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Halt> {
         let Some(shape) = select.feed() else { return Ok(()) };
         let mut read = FeedRead::new(select, shape, &Filter::new(values, self.server.moment()), page)?;
-        if let Some(user) = &self.user {
+        if let Some(user) = &self.session.user {
             read.query.selection.authorize(user.rights())?;
         }
         let permit = self.admit(Weight { bytes: reply.held_bytes(), returns_rows: true })?;

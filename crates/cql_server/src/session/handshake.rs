@@ -1,7 +1,8 @@
 //! The start of a connection: OPTIONS, STARTUP and the login.
 
+use super::retry::Deferral;
 use super::stamps::Stamper;
-use super::{Session, Step};
+use super::{Attempt, Halt, Session, Step};
 use crate::envelope::{Prefix, VERSION_MAX, VERSION_MIN, opcode};
 use crate::error::Error;
 use crate::security::login::{self, AUTHENTICATOR, CANNOT_CHECK_LOGINS, PendingLogin};
@@ -92,25 +93,6 @@ impl Session {
         Ok(if self.is_open() { Step::Opened } else { Step::Challenged })
     }
 
-    /// Fails if the client has not logged in although the cluster may have roles. The first role can appear at any time,
-    /// so every request of an open connection passes here.
-    pub(super) fn admit_anonymous(&self) -> Result<(), Error> {
-        if !matches!(self.stage, Stage::Open) {
-            return Ok(());
-        }
-        let unknown =
-            "this node has no logins, and cannot confirm that the cluster has none; retry or use another node";
-        match self.server.security().anonymous.verdict() {
-            AnonymousVerdict::Serve => Ok(()),
-            AnonymousVerdict::Refuse => Err(Error::Unauthorized(LOGINS_ARE_MISSING.into())),
-            // The refresh of the schema that this error starts also reads the roles.
-            AnonymousVerdict::Ask if self.renewed.is_none() => Err(Error::Missing(unknown.into())),
-            // The node has nothing to protect, and `accordd status` must be able to ask it why it reaches no quorum.
-            AnonymousVerdict::Ask if self.server.backend().schema().keyspaces.is_empty() => Ok(()),
-            AnonymousVerdict::Ask => Err(Error::Unavailable { message: unknown.into(), required: 1, alive: 0 }),
-        }
-    }
-
     /// Handles AUTH_RESPONSE.
     pub(super) fn begin_login(&mut self, stream: i16, token: &[u8]) -> Result<(), Error> {
         let (Stage::AwaitingCredentials, Some(access)) = (&self.stage, &self.server.security().access) else {
@@ -145,6 +127,27 @@ impl Session {
             Stage::AwaitingStartup => "the first request must be STARTUP or OPTIONS".into(),
             _ => "this server requires a login: connect with a user name and password".into(),
         })
+    }
+}
+
+impl Attempt<'_> {
+    /// Fails if the client has not logged in although the cluster may have roles. The first role can appear at any time,
+    /// so every request of an open connection passes here.
+    pub(super) fn admit_anonymous(&self) -> Result<(), Halt> {
+        if !matches!(self.session.stage, Stage::Open) {
+            return Ok(());
+        }
+        let unknown =
+            "this node has no logins, and cannot confirm that the cluster has none; retry or use another node";
+        match self.server.security().anonymous.verdict() {
+            AnonymousVerdict::Serve => Ok(()),
+            AnonymousVerdict::Refuse => Err(Error::Unauthorized(LOGINS_ARE_MISSING.into()).into()),
+            // A refresh of the schema also reads the roles.
+            AnonymousVerdict::Ask if self.history.renewed.is_none() => Err(Halt::Waits(Deferral::Schema)),
+            // The node has nothing to protect, and `accordd status` must be able to ask it why it reaches no quorum.
+            AnonymousVerdict::Ask if self.server.backend().schema().keyspaces.is_empty() => Ok(()),
+            AnonymousVerdict::Ask => Err(Error::Unavailable { message: unknown.into(), required: 1, alive: 0 }.into()),
+        }
     }
 }
 

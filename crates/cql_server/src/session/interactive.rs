@@ -1,7 +1,7 @@
 //! Serves the statements of interactive transactions. Their state travels in the custom payload, and is not trusted.
 
-use super::Session;
 use super::old_helpers::{COMMITTED_STATE, refuse_marker, starts_with_comment};
+use super::{Attempt, Halt};
 use crate::error::Error;
 use crate::guessing;
 use crate::limits::heavy;
@@ -103,28 +103,28 @@ impl Purpose {
     }
 }
 
-impl Session {
+impl Attempt<'_> {
     /// Runs a statement that has come with the `state` of a transaction.
     pub(super) fn run_in_transaction(
-        &self,
+        &mut self,
         statement: &Arc<Statement>,
         state: &[u8],
         values: &[Value<'_>],
         parameters: &Parameters<'_>,
         reply_options: ReplyOptions,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Halt> {
         if self.server.backend().verifies() {
-            return Err(only_rows());
+            return Err(only_rows().into());
         }
         if parameters.page.state.is_some() {
-            return Err(super::no_page());
+            return Err(super::no_page().into());
         }
         if snapshot::Token::starts(state) {
             return self.end_read_only(statement, state, parameters.quorum.timestamp, reply_options);
         }
         if statement.uses_snapshot {
             let why = "a transaction that may write cannot read a snapshot; use START TRANSACTION READ ONLY";
-            return Err(Error::Invalid(why.into()));
+            return Err(Error::Invalid(why.into()).into());
         }
         match statement.plan() {
             Plan::Control(Control::Start | Control::StartReadOnly) => {
@@ -157,14 +157,14 @@ impl Session {
                 transaction.push(statement.text(), statement.keyspace(), values, moment);
                 Purpose::Statement
             }
-            Plan::Explain(_) => return Err(Error::Invalid("run EXPLAIN outside the transaction".into())),
-            _ => return Err(only_rows()),
+            Plan::Explain(_) => return Err(Error::Invalid("run EXPLAIN outside the transaction".into()).into()),
+            _ => return Err(only_rows().into()),
         };
         let bytes = state.len() + statement.text().len() + super::size_of_values(values);
         let kind = if matches!(purpose, Purpose::Commit(_)) { TxnKind::Write } else { TxnKind::Read };
         // The request holds the state, its plans and the body made of them.
         let mut reply = self.reply(statement, reply_options, kind, 4 * bytes)?;
-        reply.marks_errors = self.may_mix_responses(reply_options.asked);
+        reply.marks_errors = self.session.may_mix_responses(reply_options.asked);
         if parameters.sets_now {
             reply.warn(super::NOW_IS_IGNORED.to_owned());
         }
@@ -182,7 +182,7 @@ impl Session {
         let losses = reply_options.asked.losses.into();
         let request = Request {
             server: Rc::clone(&self.server),
-            user: self.user.clone(),
+            user: self.session.user.clone(),
             statement: Arc::clone(statement),
             schema: self.server.backend().schema(),
             purpose,
@@ -204,19 +204,19 @@ impl Session {
     }
 
     fn start_transaction(
-        &self,
+        &mut self,
         statement: &Arc<Statement>,
         state: &[u8],
         sent: Option<i64>,
         reply_options: ReplyOptions,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Halt> {
         if Transaction::decode(state).is_ok() {
-            return Err(already_open());
+            return Err(already_open().into());
         }
         if matches!(statement.plan(), Plan::Control(Control::StartReadOnly)) {
             return self.start_read_only(statement, sent, reply_options);
         }
-        self.refuse_speculation(reply_options.asked)?;
+        self.session.refuse_speculation(reply_options.asked)?;
         let state = Transaction::start(self.server.moment().random).encode()?;
         let mut reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;
         reply.carry_state(state);
@@ -228,7 +228,7 @@ impl Session {
     }
 
     /// Answers a request that leaves nothing to do.
-    fn confirm(&self, statement: &Arc<Statement>, reply_options: ReplyOptions) -> Result<(), Error> {
+    fn confirm(&mut self, statement: &Arc<Statement>, reply_options: ReplyOptions) -> Result<(), Halt> {
         self.reply(statement, reply_options, TxnKind::Read, 0)?.deliver_outcome(Outcome::Void);
         Ok(())
     }

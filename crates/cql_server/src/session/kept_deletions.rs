@@ -4,8 +4,8 @@
 //! reads nothing, and cannot tell how its rows were written. The schema tells it, and a table that never gets a timestamp
 //! retains nothing. A table that has set the option, also to false, is left as it is.
 
-use super::Session;
 use super::retry::Deferral;
+use super::{Attempt, Halt};
 use crate::backend::{Answer, NewTxn};
 use crate::error::Error;
 use crate::guessing::safe_to_retry;
@@ -23,14 +23,14 @@ fn missing_change(schema: &Schema, table: TableId) -> Option<Ddl> {
     (!table.sets_keep_deletions()).then(|| Ddl::keep_deletions(&keyspace.name, &table.name))
 }
 
-impl Session {
+impl Attempt<'_> {
     /// Defers the request if one of its tables must first begin to keep its deletions.
     pub(super) fn require_kept_deletions(
         &self,
         bound: &Bound,
         prepared: &Prepared,
         schema: &Schema,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Halt> {
         let written = prepared.accesses().iter().filter_map(|access| schema.table(&access.keyspace, &access.table));
         let mut unset = written.filter(|table| !table.sets_keep_deletions());
         match unset.find(|table| bound.unguarded.iter().any(|(id, _)| *id == table.id)) {

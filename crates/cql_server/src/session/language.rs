@@ -1,7 +1,7 @@
 //! Starts a statement on user tables, or DDL: as a scan, a program or one transaction.
 
 use super::aside::Binding;
-use super::{INLINE_PLAN_BYTES, NOW_IS_IGNORED, Session, no_page, stamps};
+use super::{Attempt, Halt, INLINE_PLAN_BYTES, NOW_IS_IGNORED, no_page, stamps};
 use crate::backend::{NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::members::fit_replication;
@@ -51,7 +51,7 @@ fn memory_of(bound: &Bound) -> usize {
     bound.body.bytes.len() + KEY_BYTES * bound.keys.len()
 }
 
-impl Session {
+impl Attempt<'_> {
     pub(super) fn run_language(
         &mut self,
         statement: &Arc<Statement>,
@@ -60,7 +60,7 @@ impl Session {
         values: &[Value<'_>],
         parameters: &Parameters<'_>,
         reply_options: ReplyOptions,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Halt> {
         let snapshot = self.snapshot_of(statement, prepared, schema, parameters)?;
         let binding = self.ready_binding();
         let may_bind_aside = binding.is_none() && statement.ddl().is_none();
@@ -103,18 +103,18 @@ impl Session {
         prepared: &Prepared,
         schema: &Schema,
         parameters: &Parameters<'_>,
-    ) -> Result<Option<Rc<SnapshotUse>>, Error> {
+    ) -> Result<Option<Rc<SnapshotUse>>, Halt> {
         // Of the transactions, only the read-only ones get here.
         if statement.uses_snapshot || parameters.transaction.is_some() {
             self.snapshot_for(statement, prepared, schema, parameters).map(Some)
         } else if statement.local_read.is_some() || parameters.page.state.is_some() {
-            self.moment_for(statement, prepared, schema, parameters)
+            Ok(self.moment_for(statement, prepared, schema, parameters)?)
         } else {
             Ok(None)
         }
     }
 
-    fn scan_or_submit(&self, execution: &Execution<'_, '_>, mut binding: Option<Box<Binding>>) -> Result<(), Error> {
+    fn scan_or_submit(&mut self, execution: &Execution<'_, '_>, mut binding: Option<Box<Binding>>) -> Result<(), Halt> {
         let &Execution { statement, prepared, schema, values, parameters, version, .. } = execution;
         let bytes_max = self.server.config().result_max_bytes;
         let page = if execution.snapshot.is_some() { without_token(parameters.page) } else { parameters.page };
@@ -129,7 +129,7 @@ impl Session {
                 scan::begin(Rc::clone(&self.server), Arc::clone(statement), reply, scan);
                 return Ok(());
             }
-            None if parameters.page.state.is_some() => return Err(no_page()),
+            None if parameters.page.state.is_some() => return Err(no_page().into()),
             scan => scan,
         };
         self.refuse_early(execution)?;
@@ -162,7 +162,7 @@ impl Session {
     }
 
     #[inline]
-    fn bind_inline(&self, execution: &Execution<'_, '_>) -> Result<Bound, Error> {
+    fn bind_inline(&self, execution: &Execution<'_, '_>) -> Result<Bound, Halt> {
         let &Execution { statement, prepared, schema, values, version, may_bind_aside, .. } = execution;
         let inline_max = self.server.txn_max().min(INLINE_PLAN_BYTES);
         match prepared.bind_within(values, execution.moment.as_ref(), schema, version, inline_max) {
@@ -172,7 +172,7 @@ impl Session {
     }
 
     #[inline]
-    fn submit_bound(&self, execution: &Execution<'_, '_>, mut bound: Bound) -> Result<(), Error> {
+    fn submit_bound(&mut self, execution: &Execution<'_, '_>, mut bound: Bound) -> Result<(), Halt> {
         let &Execution { statement, prepared, schema, values, reply_options, version, .. } = execution;
         if !bound.unguarded.is_empty() && version >= ClusterVersion::V7 {
             self.require_kept_deletions(&bound, prepared, schema)?;
@@ -190,7 +190,7 @@ impl Session {
             return self.confirm_ddl(execution, ddl);
         }
         if let Some(why) = statement.ddl().and_then(|ddl| ddl.misleading_clause(schema)) {
-            return Err(Error::Invalid(why));
+            return Err(Error::Invalid(why).into());
         }
         let ddl = statement.ddl();
         // Also without logins: grants that survived a DROP would apply to the next table of that name.
@@ -227,10 +227,10 @@ impl Session {
     }
 
     /// Lets DDL through a gateway succeed if it changes nothing, as in an application that replays its schema at startup.
-    fn confirm_ddl(&self, execution: &Execution<'_, '_>, ddl: &Ddl) -> Result<(), Error> {
+    fn confirm_ddl(&mut self, execution: &Execution<'_, '_>, ddl: &Ddl) -> Result<(), Halt> {
         if ddl.apply_signed(execution.schema)?.keyspaces != execution.schema.keyspaces {
             // As a missing object, it is tried again with the newest policy.
-            return Err(Error::Missing("run this statement with `accordd hardened ddl`, which signs it".into()));
+            return Err(Error::Missing("run this statement with `accordd hardened ddl`, which signs it".into()).into());
         }
         self.admit_execution(execution, TxnKind::Write, 0)?.deliver_result(Outcome::Void.into());
         Ok(())
@@ -238,7 +238,7 @@ impl Session {
 
     #[inline]
     fn concealment(&self, execution: &Execution<'_, '_>, bound: &Bound) -> Option<Box<Concealment>> {
-        let rights = self.user.as_ref()?.rights();
+        let rights = self.session.user.as_ref()?.rights();
         if execution.statement.needs_of_errors().iter().all(|need| rights.has(need)) {
             return None;
         }
@@ -247,7 +247,7 @@ impl Session {
     }
 
     /// Admits a request that holds `bytes`, and creates its response with the warnings that its text and values earn.
-    fn admit_execution(&self, execution: &Execution<'_, '_>, kind: TxnKind, bytes: usize) -> Result<Reply, Error> {
+    fn admit_execution(&mut self, execution: &Execution<'_, '_>, kind: TxnKind, bytes: usize) -> Result<Reply, Halt> {
         let mut reply = self.reply(execution.statement, execution.reply_options, kind, bytes)?;
         if kind != TxnKind::Write {
             reply.running.enter(Phase::Reading);

@@ -1,7 +1,7 @@
 //! Lists each request as running, and applies the limits and the share of its role before it starts.
 
 use super::retry::Deferral;
-use super::{Session, Step};
+use super::{Attempt, Halt};
 use crate::error::Error;
 use crate::limits::shares::Usage;
 use crate::outbox::Retry;
@@ -51,7 +51,7 @@ impl Regime {
     }
 }
 
-impl Session {
+impl Attempt<'_> {
     /// Call it in each attempt of a request, before the request has any effect.
     #[inline]
     pub(super) fn begin_request(
@@ -59,27 +59,27 @@ impl Session {
         stream: i16,
         statement: Option<&Arc<Statement>>,
         regime: Regime,
-    ) -> Result<(), Error> {
-        if let Some(running) = self.running.get_mut() {
+    ) -> Result<(), Halt> {
+        if let Some(running) = &self.history.running {
             self.meter.backdate(running.began());
-            return self.server.requests().check(running.ticket);
+            return Ok(self.server.requests().check(running.ticket)?);
         }
         if self.outbox.is_evicted() {
-            return Err(cancelled("its connection is being closed"));
+            return Err(cancelled("its connection is being closed").into());
         }
         if regime == Regime::Listed || self.server.security().access.is_none() {
             let running = self.server.requests().add(&self.outbox, stream, statement, self.meter.began(), None);
-            *self.running.get_mut() = Some(running);
+            self.history.running = Some(running);
             return Ok(());
         }
         self.begin_for_role(stream, statement, regime)
     }
 
-    fn begin_for_role(&self, stream: i16, statement: Option<&Arc<Statement>>, regime: Regime) -> Result<(), Error> {
+    fn begin_for_role(&mut self, stream: i16, statement: Option<&Arc<Statement>>, regime: Regime) -> Result<(), Halt> {
         let group = self.server.group();
         let role = self.outbox.actor().map(|actor| actor.id);
-        let limits = self.user.as_ref().map(|user| user.rights().limits()).unwrap_or_default();
-        let load = self.role_load.get_or_init(|| Rc::new(group.shares.load_of(role)));
+        let limits = self.session.user.as_ref().map(|user| user.rights().limits()).unwrap_or_default();
+        let load = self.session.role_load.get_or_init(|| Rc::new(group.shares.load_of(role)));
         let began = self.meter.began();
         let mut usage = Usage::begin(load, &limits, began).map_err(|limit| {
             group.counts.over_limit.fetch_add(1, Relaxed);
@@ -92,7 +92,7 @@ impl Session {
         if regime >= Regime::Urgent {
             group.shares.note_use(load, role, self.server.config().shared_in_flight_max);
             // A request with progress holds a turn that the large requests of all roles need.
-            if regime == Regime::Urgent || self.progress.is_some() {
+            if regime == Regime::Urgent || self.history.progress.is_some() {
                 usage.force_start();
             } else {
                 may_start = usage.try_start();
@@ -101,29 +101,29 @@ impl Session {
         // The queues of all roles leave half of the port's requests to those that can start.
         if !may_start && load.waiting() >= self.server.config().in_flight_max / 2 / group.shares.sharing().max(1) {
             group.counts.over_share.fetch_add(1, Relaxed);
-            return Err(over_share(self.outbox.role_name()));
+            return Err(over_share(self.outbox.role_name()).into());
         }
         let timeout_ms = limits.statement_timeout_ms.filter(|_| regime >= Regime::Urgent);
         let mut running = self.server.requests().add(&self.outbox, stream, statement, began, timeout_ms);
         running.usage = Some(usage);
-        self.running.replace(Some(running));
+        self.history.running = Some(running);
         if may_start { Ok(()) } else { Err(self.defer(Deferral::Share)) }
     }
 
     /// Takes the entry of the current request once that has been admitted.
     #[inline]
-    pub(super) fn start_request(&self, phase: Phase) -> Result<Running, Error> {
+    pub(super) fn start_request(&mut self, phase: Phase) -> Result<Running, Error> {
         let unlisted = || Error::Server("internal error: a request has started without being listed".into());
-        let running = self.running.take().ok_or_else(unlisted)?;
+        let running = self.history.running.take().ok_or_else(unlisted)?;
         running.enter(phase);
         Ok(running)
     }
 
     /// Retries a request once it has a slot of its role's share, has waited too long, or has been stopped.
-    pub(super) fn await_share(&self, mut retry: Retry) -> Step {
+    pub(super) fn await_share(&self, mut retry: Retry) {
         let server = Rc::clone(&self.server);
         let outbox = Rc::clone(&self.outbox);
-        let mut running = retry.running.take().expect("a request is listed before it waits for a share");
+        let mut running = retry.history.running.take().expect("a request is listed before it waits for a share");
         let mut usage = running.usage.take().expect("only a request of a role waits for a share");
         usage.enqueue();
         server.group().counts.queued.fetch_add(1, Relaxed);
@@ -135,10 +135,9 @@ impl Session {
                 running.refuse(over_share(outbox.role_name()));
             }
             running.usage = Some(usage);
-            retry.running = Some(running);
+            retry.history.running = Some(running);
             outbox.queue_retry(retry);
         }));
-        Step::Continue
     }
 }
 

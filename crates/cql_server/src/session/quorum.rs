@@ -1,6 +1,6 @@
 //! A session's requests to quorum and hardened tables.
 
-use super::{Regime, Session, Stage};
+use super::{Attempt, Halt, Regime, Stage};
 use crate::backend::{Form, QuorumOptions};
 use crate::envelope::{Prefix, opcode};
 use crate::error::{CONSISTENCY_LOCAL_SERIAL, CONSISTENCY_SERIAL, Error};
@@ -32,20 +32,20 @@ fn form_of(prepared: &Prepared, options: QuorumOptions) -> Result<Form, Error> {
     Ok(if prepared.is_logged_batch() { Form::Logged } else { Form::Plain })
 }
 
-impl Session {
+impl Attempt<'_> {
     /// Handles QUORUM.
-    pub(super) fn relay(&mut self, stream: i16, request: &[u8]) -> Result<(), Error> {
+    pub(super) fn relay(&mut self, stream: i16, request: &[u8]) -> Result<(), Halt> {
         self.revalidate()?;
-        let is_operator = match &self.user {
+        let is_operator = match &self.session.user {
             Some(user) => user.rights().is_superuser(),
-            None => !matches!(self.stage, Stage::Keyed(_)),
+            None => !matches!(self.session.stage, Stage::Keyed(_)),
         };
         // A client without a valid key must not take a share from the roles.
-        let is_verifying = matches!(self.stage, Stage::Keyed(_)) && !self.is_unproven();
+        let is_verifying = matches!(self.session.stage, Stage::Keyed(_)) && !self.session.is_unproven();
         self.begin_request(stream, None, if is_verifying { Regime::Shared } else { Regime::Listed })?;
         let permit = self.admit(Weight { bytes: request.len(), returns_rows: false })?;
         let running = self.start_request(Phase::Acting)?;
-        let unproven = match &self.stage {
+        let unproven = match &self.session.stage {
             Stage::Keyed(is_proven) if !is_proven.get() => Some((Rc::clone(is_proven), Rc::clone(&self.server))),
             _ => None,
         };
@@ -60,10 +60,10 @@ impl Session {
         };
         let caller = Caller {
             is_operator,
-            connection: self.number,
+            connection: self.session.number,
             role: self.outbox.actor().map(|actor| actor.name.clone()),
             address: self.outbox.client(),
-            client: self.client.clone(),
+            client: self.session.client.clone(),
         };
         self.server.backend().relay(request.to_vec(), caller, Box::new(answer));
         Ok(())

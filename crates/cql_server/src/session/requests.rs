@@ -1,6 +1,6 @@
 //! Answers reads of `accord.requests`, CANCEL REQUEST and CLOSE CONNECTION.
 
-use super::Session;
+use super::Attempt;
 use crate::error::Error;
 use crate::local_reply::LocalReply;
 use crate::requests::exchange::ask_nodes;
@@ -17,9 +17,10 @@ use tokio::task::spawn_local;
 const MAY_TAKE_EFFECT: &str =
     "a request that has reached the replicas cannot be taken back; its client gets the outcome";
 
-impl Session {
+impl Attempt<'_> {
     pub(super) fn read_requests(&self, table: &SystemTable, reply: LocalReply, wanted: Filter) -> Result<(), Error> {
-        let covers_all = self.user.as_ref().is_none_or(|user| statistics::may_see_all_roles(user.rights(), table));
+        let covers_all =
+            self.session.user.as_ref().is_none_or(|user| statistics::may_see_all_roles(user.rights(), table));
         let order = Order { action: Action::List, by: self.outbox.actor().cloned(), covers_all };
         let mut read = VirtualRead::new(self.server.admit(&self.outbox)?, reply, wanted);
         let server = Rc::clone(&self.server);
@@ -49,7 +50,7 @@ impl Session {
     }
 
     pub(super) fn run_stop(&self, stop: Stop, mut reply: LocalReply) -> Result<(), Error> {
-        let covers_all = self.user.as_ref().is_none_or(|user| user.rights().is_superuser());
+        let covers_all = self.session.user.as_ref().is_none_or(|user| user.rights().is_superuser());
         let order = Order { action: stop.action, by: self.outbox.actor().cloned(), covers_all };
         let permit = self.server.admit(&self.outbox)?;
         let server = Rc::clone(&self.server);

@@ -1,6 +1,6 @@
 //! Serves USING SNAPSHOT, read-only transactions and CANCEL SNAPSHOT.
 
-use super::Session;
+use super::{Attempt, Halt};
 use crate::error::Error;
 use crate::reply::{Reply, ReplyOptions};
 use crate::request::Parameters;
@@ -75,7 +75,7 @@ fn reads_added_column(statement: &Statement, prepared: &Prepared, earlier: &Sche
     names(&before) != now || (statement.selects_wildcard() && now == ["[json]"])
 }
 
-impl Session {
+impl Attempt<'_> {
     /// The snapshot of a statement with USING SNAPSHOT, or of one in a read-only transaction.
     #[cold]
     pub(super) fn snapshot_for(
@@ -84,9 +84,9 @@ impl Session {
         prepared: &Prepared,
         schema: &Schema,
         parameters: &Parameters<'_>,
-    ) -> Result<Rc<SnapshotUse>, Error> {
+    ) -> Result<Rc<SnapshotUse>, Halt> {
         if *prepared.action() != Action::Txn || prepared.accesses().iter().any(|access| access.is_written) {
-            return Err(only_reads());
+            return Err(only_reads().into());
         }
         let tables = prepared.snapshot_tables()?;
         let is_used = |id| tables.iter().any(|(table, _)| *table == id);
@@ -95,7 +95,7 @@ impl Session {
         let of_transaction = parameters.transaction.map(token_of).transpose()?;
         let of_page = parameters.page.state.map(token_of).transpose()?;
         if of_transaction.is_some() && of_page.is_some() && of_transaction != of_page {
-            return Err(Error::Invalid("the paging state belongs to the snapshot of another transaction".into()));
+            return Err(Error::Invalid("the paging state belongs to the snapshot of another transaction".into()).into());
         }
         let recent = if of_transaction.is_none() { self.recent_moment(statement, parameters) } else { None };
         let Some(token) = of_transaction.or(of_page) else {
@@ -164,7 +164,7 @@ impl Session {
         let cause = match &error {
             Error::Invalid(cause) => cause,
             // The first attempt goes on to refresh the schema.
-            Error::Missing(cause) if self.renewed.is_some() => cause,
+            Error::Missing(cause) if self.history.renewed.is_some() => cause,
             _ => return error,
         };
         let Some((token, _)) = parameters.transaction.or(parameters.page.state).and_then(Token::decode) else {
@@ -200,19 +200,19 @@ impl Session {
     }
 
     fn snapshot_rights(&self) -> Option<&Rights> {
-        self.user.as_ref().map(|user| &**user.rights())
+        self.session.user.as_ref().map(|user| &**user.rights())
     }
 
     fn role_name(&self) -> Option<String> {
-        self.user.as_ref().map(|user| user.rights().actor().name.clone())
+        self.session.user.as_ref().map(|user| user.rights().actor().name.clone())
     }
 
     pub(super) fn start_read_only(
-        &self,
+        &mut self,
         statement: &Arc<Statement>,
         sent: Option<i64>,
         reply_options: ReplyOptions,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Halt> {
         if !self.is_schema_current {
             return Err(self.stale_schema());
         }
@@ -228,16 +228,18 @@ impl Session {
 
     /// Runs a statement that has come with the `state` of a read-only transaction, and reads no table.
     pub(super) fn end_read_only(
-        &self,
+        &mut self,
         statement: &Arc<Statement>,
         state: &[u8],
         sent: Option<i64>,
         reply_options: ReplyOptions,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Halt> {
         match statement.plan() {
             Plan::Control(Control::Commit | Control::Rollback) => {}
-            Plan::Control(Control::Start | Control::StartReadOnly) => return Err(super::interactive::already_open()),
-            _ => return Err(only_reads()),
+            Plan::Control(Control::Start | Control::StartReadOnly) => {
+                return Err(super::interactive::already_open().into());
+            }
+            _ => return Err(only_reads().into()),
         }
         let token = token_of(state)?;
         let request = Request::Release(token.point.id);
@@ -254,12 +256,12 @@ impl Session {
     }
 
     pub(super) fn cancel_snapshot(
-        &self,
+        &mut self,
         number: u64,
         statement: &Arc<Statement>,
         reply_options: ReplyOptions,
-    ) -> Result<(), Error> {
-        let is_superuser = self.user.as_ref().is_none_or(|user| user.rights().is_superuser());
+    ) -> Result<(), Halt> {
+        let is_superuser = self.session.user.as_ref().is_none_or(|user| user.rights().is_superuser());
         let request = Request::Cancel(number, self.role_name().filter(|_| !is_superuser));
         let reply = self.reply(statement, reply_options, TxnKind::Read, 0)?;
         let server = Rc::clone(&self.server);

@@ -1,6 +1,6 @@
 //! Stamps a client's writes, so that the replicas recognise those that its driver resends or that arrive late.
 
-use super::Session;
+use super::Attempt;
 use crate::request::Parameters;
 use crate::statement::Statement;
 use cql_txn::{Bound, Schema, Value};
@@ -45,7 +45,7 @@ impl Stamper {
     }
 }
 
-impl Session {
+impl Attempt<'_> {
     /// The stamp of `bound`, a write to transactional tables. A request without a driver's timestamp has none.
     pub(super) fn stamp(
         &self,
@@ -55,7 +55,7 @@ impl Session {
         has_request_id: bool,
     ) -> Option<Box<Stamp>> {
         let timestamp = parameters.quorum.timestamp?;
-        let stamper = self.stamper.as_ref()?;
+        let stamper = self.session.stamper.as_ref()?;
         let backend = self.server.backend();
         if backend.cluster_version() < ClusterVersion::V7 {
             return None;

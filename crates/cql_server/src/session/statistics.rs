@@ -1,6 +1,6 @@
 //! A session's part in the statistics: it counts refused statements, and reads and resets the tables.
 
-use super::Session;
+use super::{Attempt, Halt};
 use crate::backend::{VirtualRow, VirtualTable};
 use crate::error::Error;
 use crate::local_reply::LocalReply;
@@ -15,7 +15,7 @@ use crate::wire_type::Cell;
 use cql_txn::Schema;
 use std::sync::Arc;
 
-impl Session {
+impl Attempt<'_> {
     /// Runs `statement`, and records it if it fails before it has a reply. A reply records its own call.
     pub(super) fn run_measured(
         &mut self,
@@ -23,27 +23,16 @@ impl Session {
         schema: &Schema,
         parameters: &Parameters<'_>,
         reply_options: ReplyOptions,
-    ) -> Result<(), Error> {
-        let result = self.run(statement, schema, parameters, reply_options);
-        match &result {
-            Ok(()) => {}
-            Err(_) if self.is_deferred() => {}
-            // The request is attempted again after a schema refresh.
-            Err(Error::Missing(_)) if self.renewed.is_none() => {}
-            Err(error) => {
-                self.meter.record(
-                    (&self.server, &self.outbox),
-                    statement,
-                    (&TraceDetails::default(), None),
-                    Some(error),
-                );
-            }
+    ) -> Result<(), Halt> {
+        let result = self.run(statement, schema, parameters, reply_options).map_err(|halt| self.doubting_schema(halt));
+        if let Err(Halt::Failed(error)) = &result {
+            self.meter.record((&self.server, &self.outbox), statement, (&TraceDetails::default(), None), Some(error));
         }
         result
     }
 
     pub(super) fn statistics_rows(&self, select: &SystemSelect, record: Record) -> Vec<Vec<Cell>> {
-        let reader = self.user.as_ref().map(|user| &**user.rights());
+        let reader = self.session.user.as_ref().map(|user| &**user.rights());
         statistics::rows(self.server.group().statistics(), (select.table(), record), reader)
     }
 
@@ -56,7 +45,7 @@ impl Session {
     /// Answers with the partitions of the tables that the client may read.
     pub(super) fn read_largest_partitions(&self, reply: LocalReply, wanted: Filter) -> Result<(), Error> {
         let read = VirtualRead::new(self.server.admit(&self.outbox)?, reply, wanted);
-        let reader = self.user.as_ref().map(|user| Arc::clone(user.rights()));
+        let reader = self.session.user.as_ref().map(|user| Arc::clone(user.rights()));
         let schema = self.server.backend().schema();
         let ordinary = self.server.backend().ordinary_schema();
         let answer = move |mut rows: Vec<VirtualRow>| {

@@ -1,6 +1,6 @@
 //! Answers reads of the system tables, and DESCRIBE.
 
-use super::Session;
+use super::Attempt;
 use crate::backend::VirtualTable;
 use crate::error::Error;
 use crate::local_reply::LocalReply;
@@ -12,7 +12,7 @@ use cql_txn::Value;
 use cql_txn::roles::{Need, Permission, Resource};
 use std::rc::Rc;
 
-impl Session {
+impl Attempt<'_> {
     pub(super) fn read_system(
         &self,
         select: &SystemSelect,
@@ -27,7 +27,7 @@ impl Session {
             }
             Source::Traces(rows) => {
                 // A trace contains statement text, so reading those of other roles takes a grant.
-                let rows = match self.user.as_ref().map(User::rights) {
+                let rows = match self.session.user.as_ref().map(User::rights) {
                     Some(rights) if rights.check(&select.table().need()).is_err() => {
                         rows(&self.server.traces().of(rights.actor()))
                     }
@@ -36,8 +36,13 @@ impl Session {
                 reply.send_rows(&select.pick(&wanted, &rows)?);
             }
             Source::Roles(rows) => {
-                let (access, user) =
-                    self.server.security().access.as_ref().zip(self.user.as_ref()).ok_or_else(logins_are_off)?;
+                let (access, user) = self
+                    .server
+                    .security()
+                    .access
+                    .as_ref()
+                    .zip(self.session.user.as_ref())
+                    .ok_or_else(logins_are_off)?;
                 let rows = select.pick(&wanted, &rows(&access.roles.catalog(), user.rights()))?;
                 reply.send_rows(&rows);
             }
@@ -75,7 +80,7 @@ impl Session {
                 let read = VirtualRead::new(permit, reply, wanted);
                 // An outcome names neither its role nor its tables.
                 let all_rows = Need::new(Permission::Select, &Resource::AllKeyspaces);
-                let shows_cause = self.user.as_ref().is_none_or(|user| user.rights().has(&all_rows));
+                let shows_cause = self.session.user.as_ref().is_none_or(|user| user.rights().has(&all_rows));
                 let answer = move |txn_outcome| read.deliver(&[outcomes::row(text, &txn_outcome, shows_cause)]);
                 self.server.backend().lookup_outcome(id, Box::new(answer));
             }

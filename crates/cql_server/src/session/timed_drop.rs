@@ -4,7 +4,7 @@
 //! values, so the coordinator scans the table first, and refuses the statement if it finds one. From cluster version 5
 //! it then closes the column and scans again, for the values that were written meanwhile; see [`DropStep`].
 
-use super::Session;
+use super::Attempt;
 use crate::backend::{NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::guessing::safe_to_retry;
@@ -62,7 +62,7 @@ async fn transact(reply: &mut Reply, txn: NewTxn) -> Result<TxnResult, Error> {
     }
 }
 
-impl Session {
+impl Attempt<'_> {
     /// Returns `None` unless `prepared` drops columns with USING TIMESTAMP.
     pub(super) fn timed_drop(&self, prepared: &Prepared, schema: &Schema) -> Option<Box<TimedDrop>> {
         let timestamp = prepared.drop_time()?;

@@ -4,7 +4,7 @@
 //! A unique index and row images promise something about later writes, so their statements succeed only once that holds.
 //! A view that is not built refuses every read, so its statement may end before the build, as in Cassandra.
 
-use super::Session;
+use super::Attempt;
 use crate::backend::NewTxn;
 use crate::error::Error;
 use crate::guessing::safe_to_retry;
@@ -74,7 +74,7 @@ fn repeats_build(ddl: &Ddl, schema: &Schema) -> bool {
     building.is_some_and(|twin| may_rename || twin.name == name)
 }
 
-impl Session {
+impl Attempt<'_> {
     /// Answers a read of `accord.view_builds`.
     pub(super) fn read_view_builds(&self, reply: LocalReply, wanted: Filter) -> Result<(), Error> {
         let server = Rc::clone(&self.server);
@@ -98,7 +98,7 @@ impl Session {
     /// Whether the client may see the values of a table.
     pub(super) fn may_read(&self, keyspace: &str, table: &str) -> bool {
         let need = Need::new(Permission::Select, &Resource::Table(keyspace.to_owned(), table.to_owned()));
-        self.user.as_ref().is_none_or(|user| user.rights().check(&need).is_ok())
+        self.session.user.as_ref().is_none_or(|user| user.rights().check(&need).is_ok())
     }
 
     /// Present if `ddl` may start a build or a fence.
