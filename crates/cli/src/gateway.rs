@@ -174,11 +174,6 @@ impl Backend for Gateway {
         true
     }
 
-    /// Its plans run in this process, so the cluster version does not matter.
-    fn takes_allowances(&self) -> bool {
-        true
-    }
-
     fn submit(&self, mut txn: NewTxn, answer: Answered) {
         let Some(options) = txn.quorum else {
             return answer(

@@ -357,8 +357,7 @@ impl Report {
         let ahead = seen(first, id)?;
         let behind = seen(node, first.id)?;
         // Readings of two clocks cancel out. A peer remembers ids for a minute, also those from before a rebuild.
-        // Without a cluster time, a fast clock drags the other node's ids along and leaves a remainder too.
-        if first.has_cluster_time && ahead.saturating_add(behind) > CLOCK_US {
+        if ahead.saturating_add(behind) > CLOCK_US {
             return None;
         }
         // The ids have waited in a link that was cut.
@@ -429,18 +428,17 @@ mod tests {
 
     #[test]
     fn ids_from_a_journal_that_is_ahead_are_no_reading_of_a_clock() {
-        let with_first = |first: NodeStatus, has_cluster_time| {
-            let mut nodes = vec![NodeStatus { has_cluster_time, ..first }, node(2), node(3)];
+        let with_first = |first: NodeStatus| {
+            let mut nodes = vec![first, node(2), node(3)];
             for node in &mut nodes[1..] {
                 node.peers[0].clock_lead_us = Some(3_600_000_000);
             }
             report(nodes)
         };
-        let ahead = with_first(not_ready(1, Condition::ClockRefused), true);
+        let ahead = with_first(not_ready(1, Condition::ClockRefused));
         assert_eq!([1, 2, 3].map(|id| ahead.clock_offset_us(id)), [None, Some(0), Some(0)]);
         assert_eq!(ahead.problems, ["node 1 is not ready: why"]);
-        assert_eq!(with_first(node(1), true).level, Level::Well, "after its rebuild");
-        assert_eq!(with_first(node(1), false).level, Level::Degraded, "only this command notices a fast clock");
+        assert_eq!(with_first(node(1)).level, Level::Well, "after its rebuild");
     }
 
     #[test]

@@ -73,7 +73,7 @@ pub struct QuorumOptions {
     pub serial: Option<u16>,
     /// How a quorum table runs the statement.
     pub form: Form,
-    /// Whether the local levels and EACH_QUORUM count per data centre, as they do from cluster version 3.
+    /// Whether the local levels and EACH_QUORUM count per data centre. On hardened tables they do not.
     pub counts_data_centres: bool,
 }
 
@@ -380,11 +380,6 @@ pub trait Backend: 'static {
         None
     }
 
-    /// Whether plans may carry a [`cql_txn::Allowance`]. Otherwise their reads reserve no memory.
-    fn takes_allowances(&self) -> bool {
-        false
-    }
-
     /// Whether much data of earlier transactions still waits for the disk or for a peer.
     fn is_congested(&self) -> bool {
         false
@@ -437,7 +432,7 @@ pub trait Backend: 'static {
     /// Lists the partitions in a token range, and calls `answer` once. It may run `body` on any of them.
     fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>);
 
-    /// Like [`Self::list_keys`], for a quorum table. A `body` requires cluster version 3.
+    /// Like [`Self::list_keys`], for a quorum table.
     fn list_quorum_keys(
         &self,
         list: ListKeys,

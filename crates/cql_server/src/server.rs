@@ -63,7 +63,6 @@ pub(crate) struct Server {
     /// Held while this worker turns `keep_deletions` on for a table.
     pub(crate) altering: tokio::sync::Mutex<()>,
     scratch: RefCell<Vec<u8>>,
-    takes_allowances: Cell<bool>,
     is_stopping: Cell<bool>,
     /// Once set, connections close as soon as they have no request in flight.
     is_closing: Cell<bool>,
@@ -84,7 +83,6 @@ impl Server {
             closed_columns: RefCell::default(),
             altering: tokio::sync::Mutex::default(),
             scratch: RefCell::new(Vec::with_capacity(SCRATCH_BYTES)),
-            takes_allowances: Cell::new(false),
             reloaded: Cell::new(None),
             is_stopping: Cell::new(false),
             is_closing: Cell::new(false),
@@ -204,14 +202,6 @@ impl Server {
             "a request of {bytes} bytes was not started: other large ones are being prepared, or fill the {max} bytes in \
              flight at this node (in_flight_memory_max); try later or another node"
         ))
-    }
-
-    /// See [`Backend::takes_allowances`], which never turns false again.
-    pub(crate) fn takes_allowances(&self) -> bool {
-        if !self.takes_allowances.get() {
-            self.takes_allowances.set(self.backend.takes_allowances());
-        }
-        self.takes_allowances.get()
     }
 
     pub(crate) fn in_flight(&self) -> usize {

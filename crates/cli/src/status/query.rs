@@ -101,9 +101,6 @@ pub(super) struct NodeStatus {
     /// Its own data centre.
     #[serde(skip)]
     pub(super) data_centre: Option<String>,
-    /// Whether it takes its timestamps from the cluster time.
-    #[serde(skip)]
-    pub(super) has_cluster_time: bool,
 }
 
 /// A row of `accord.mode_changes`.
@@ -326,9 +323,6 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
         dependences: sites::dependences(&samples),
         misplaced: sites::misplaced(&samples),
         data_centre: word(&row, 3)?,
-        has_cluster_time: samples
-            .iter()
-            .any(|(name, _, version)| name == "accordd_cluster_version" && *version >= ClusterVersion::FLOOR as i64),
         peers: peers(&rows(&connection, PEERS).await?)?,
         members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(),
         factors: rows(&connection, KEYSPACES)

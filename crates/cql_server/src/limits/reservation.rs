@@ -156,7 +156,7 @@ impl Origin {
 
     /// `None` if the transaction runs without one.
     fn first_allowance(&self, txn: &NewTxn) -> Option<Allowance> {
-        if !Allowance::applies_to(&txn.body) || !self.server.takes_allowances() {
+        if !Allowance::applies_to(&txn.body) {
             return None;
         }
         let least = Allowance::covering(2 * txn.body.bytes.len() + KEY_BYTES * txn.keys.len());

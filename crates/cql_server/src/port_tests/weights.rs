@@ -231,7 +231,6 @@ fn large_writes_beyond_every_limit_of_memory_are_slowed_and_all_applied() {
 fn large_reads_of_many_connections_start_only_with_a_reservation() {
     let config = PortConfig { in_flight_max_bytes: 4 << 20, ..PortConfig::default() };
     with_port(config, async |port| {
-        port.node.takes_allowances.set(true);
         let mut first = Client::with_table(&port, 4).await;
         assert_eq!(first.query(&insert(1, 100_000)).await.kind(), 1);
         let text = "SELECT b FROM k.t WHERE a = 1";
@@ -260,7 +259,6 @@ fn large_reads_of_many_connections_start_only_with_a_reservation() {
 #[test]
 fn a_scan_that_finds_no_shared_memory_starts_again_and_returns_the_same_rows() {
     with_port(PortConfig::default(), async |port| {
-        port.node.takes_allowances.set(true);
         let mut client = Client::with_table(&port, 4).await;
         for key in 0..12 {
             assert_eq!(client.query(&insert(key, 10_000 * key as usize)).await.kind(), 1);

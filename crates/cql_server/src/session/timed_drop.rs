@@ -1,8 +1,8 @@
 //! `ALTER TABLE … DROP column USING TIMESTAMP`, which must not remove values with a later write time.
 //!
 //! Cassandra keeps those values, and shows them once the column is added again. Here a dropped column loses all its
-//! values, so the coordinator scans the table first, and refuses the statement if it finds one. From cluster version 5
-//! it then closes the column and scans again, for the values that were written meanwhile; see [`DropStep`].
+//! values, so the coordinator scans the table first, and refuses the statement if it finds one. It
+//! then closes the column and scans again, for the values that were written meanwhile; see [`DropStep`].
 
 use super::Attempt;
 use crate::backend::{NewTxn, QuorumOptions};

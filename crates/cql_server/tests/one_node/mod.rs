@@ -25,7 +25,6 @@ pub(crate) struct OneNode {
     held: RefCell<VecDeque<Held>>,
     /// While set, the node refuses every transaction.
     is_full: Cell<bool>,
-    pub(crate) takes_allowances: Cell<bool>,
     /// Whether schema agreement is reported immediately, or never.
     agrees: Cell<bool>,
     security: Security,
@@ -43,7 +42,6 @@ impl Default for OneNode {
             holds: Cell::new(false),
             held: RefCell::default(),
             is_full: Cell::new(false),
-            takes_allowances: Cell::new(false),
             agrees: Cell::new(true),
             security: Security::default(),
             version: Cell::new(ClusterVersion::LATEST),
@@ -177,10 +175,6 @@ impl Backend for OneNode {
 
     fn cluster_version(&self) -> ClusterVersion {
         self.version.get()
-    }
-
-    fn takes_allowances(&self) -> bool {
-        self.takes_allowances.get()
     }
 
     fn refuses_all(&self) -> Option<(Reason, String)> {

@@ -234,10 +234,6 @@ impl Backend for NodeProxy {
         self.admission.awaits_founding()
     }
 
-    fn takes_allowances(&self) -> bool {
-        true
-    }
-
     fn is_congested(&self) -> bool {
         self.log.pending_bytes() > CONGESTED_BYTES
             || self.view.links.all().values().any(|link| link.queued_bytes() > 2 * CONGESTED_BYTES)
