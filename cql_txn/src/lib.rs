@@ -50,7 +50,8 @@ pub use cql_schema::{
 };
 pub use cql_syntax::ast::IndexTarget;
 pub use cql_syntax::{
-    Normalized, TEXT_MAX, ast, batch_member, ends_block, explained, explains_block, normalize, parse, parse_with_names,
+    Normalized, Scanner, TEXT_MAX, ast, batch_member, ends_block, explained, explains_block, normalize, parse,
+    parse_with_names,
 };
 pub use cql_value::error::{At, Class, Error};
 pub use cql_value::keyword::is_system_keyspace;

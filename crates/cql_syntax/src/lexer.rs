@@ -82,6 +82,13 @@ impl<'a> Lexer<'a> {
         &self.text[token.start..token.end]
     }
 
+    /// The text after the last token and the white space and comments that follow it.
+    pub(crate) fn unread(mut self) -> &'a str {
+        // A comment that is not closed stays.
+        let _ = self.skip_whitespace();
+        &self.text[self.position..]
+    }
+
     /// Reads the next token. At the end of the text every call returns [`Kind::End`].
     pub(crate) fn next_token(&mut self) -> Result<Token, Error> {
         #[cfg(test)]

@@ -12,8 +12,10 @@ mod normalize;
 pub mod parser;
 pub mod print;
 pub mod roles;
+mod scanner;
 
 pub use batch_member::batch_member;
 pub use explain::{ends_block, explained, explains_block};
 pub use normalize::{Normalized, normalize};
 pub use parser::{TEXT_MAX, parse, parse_with_names};
+pub use scanner::Scanner;

@@ -1,7 +1,7 @@
 //! Parses CANCEL SNAPSHOT.
 
-use super::scanner::{Scanner, Token};
 use crate::error::Error;
+use cql_txn::Scanner;
 
 /// The number of the snapshot; `None` if `text` is another statement.
 pub(crate) fn parse(text: &str) -> Option<Result<u64, Error>> {
@@ -9,11 +9,7 @@ pub(crate) fn parse(text: &str) -> Option<Result<u64, Error>> {
     if !scanner.word("cancel") || !scanner.word("snapshot") {
         return None;
     }
-    let number = match scanner.next_token() {
-        Some(Token::Text(id)) => u64::from_str_radix(&id, 16).ok(),
-        _ => None,
-    };
-    scanner.symbol(';');
+    let number = scanner.text().and_then(|id| u64::from_str_radix(&id, 16).ok());
     let malformed = || Error::Syntax("CANCEL SNAPSHOT takes one id of accord.snapshots, in single quotes".into());
-    Some(number.filter(|_| scanner.next_token().is_none()).ok_or_else(malformed))
+    Some(number.filter(|_| scanner.ends()).ok_or_else(malformed))
 }

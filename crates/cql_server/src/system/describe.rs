@@ -1,11 +1,11 @@
 //! Server-side DESCRIBE: lists schema objects, or returns the statements that recreate them.
 
 use super::rows::View;
-use super::scanner::Scanner;
 use super::tables::{self, ColumnKind, SystemTable};
 use crate::error::Error;
 use crate::response::ColumnSpec;
 use crate::wire_type::{Cell, WireType, text};
+use cql_txn::Scanner;
 use cql_txn::{Build, Commented, Index, Keyspace, Table, UserType, ViewKind, quote_name, quote_text};
 use std::fmt::Write;
 
@@ -95,15 +95,14 @@ impl Describe {
             }
             () => {
                 let first = scan.name().ok_or_else(|| syntax_error(scan))?;
-                match scan.symbol('.') {
+                match scan.symbol(".") {
                     true => Self::Any(Some(first), scan.name().ok_or_else(|| syntax_error(scan))?),
                     false => Self::Any(used, first),
                 }
             }
         };
         let _ = scan.word("with") && scan.word("internals");
-        while scan.symbol(';') {}
-        if scan.next_token().is_some() { Err(syntax_error(scan)) } else { Ok(described) }
+        if scan.ends() { Ok(described) } else { Err(syntax_error(scan)) }
     }
 
     fn keyspace(scan: &mut Scanner<'_>, used: Option<String>, is_only: bool) -> Result<Self, Error> {
@@ -114,7 +113,7 @@ impl Describe {
 
     fn qualified(scan: &mut Scanner<'_>, used: Option<String>) -> Result<(String, String), Error> {
         let first = scan.name().ok_or_else(|| syntax_error(scan))?;
-        if scan.symbol('.') {
+        if scan.symbol(".") {
             return Ok((first, scan.name().ok_or_else(|| syntax_error(scan))?));
         }
         let none = || Error::Invalid(format!("no keyspace is in use; write keyspace.{first}, or USE one first"));
@@ -181,7 +180,7 @@ impl Describe {
 fn syntax_error(scan: &Scanner<'_>) -> Error {
     let objects = "CLUSTER, KEYSPACES, TABLES, TYPES, SCHEMA, KEYSPACE name, TABLE name, TYPE name, INDEX name, \
                    MATERIALIZED VIEW name or a name";
-    Error::Syntax(format!("syntax error near {:?}: DESCRIBE takes {objects}", scan.shown()))
+    Error::Syntax(format!("syntax error near {:?}: DESCRIBE takes {objects}", crate::wire::truncate(scan.rest(), 20)))
 }
 
 fn missing(what: &str, keyspace: &str, name: &str) -> Error {

@@ -11,7 +11,6 @@ pub(crate) mod feed;
 pub(crate) mod outcomes;
 pub(crate) mod requests;
 mod rows;
-mod scanner;
 mod select;
 pub(crate) mod statistics;
 mod tables;

@@ -1,11 +1,11 @@
 //! The table `accord.requests`, and the statements that stop a request or close a connection.
 
-use super::scanner::{Scanner, Token};
 use super::tables::{NODE_KEYSPACE, SystemColumn, partition, regular};
 use crate::error::Error;
 use crate::requests::order::{Action, RequestInfo};
 use crate::response::{ColumnSpec, Columns};
 use crate::wire_type::{Cell, WireType, bigint, int, text};
+use cql_txn::Scanner;
 use protocol::NodeId;
 use std::net::SocketAddr;
 
@@ -87,7 +87,5 @@ fn argument(mut scan: Scanner<'_>, noun: &str) -> Option<String> {
     if !scan.word(noun) {
         return None;
     }
-    let Token::Text(argument) = scan.next_token()? else { return None };
-    scan.symbol(';');
-    (scan.next_token().is_none() && scan.shown().is_empty()).then_some(argument)
+    scan.text().filter(|_| scan.ends())
 }

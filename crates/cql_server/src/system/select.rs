@@ -46,7 +46,7 @@ impl SystemSelect {
     /// Parses a SELECT on a system table that names a column like a reserved word without quotes.
     pub(crate) fn reparse(text: &str, keyspace: Option<&str>) -> Option<Statement> {
         // Any other text would be read twice more, only to fail again.
-        if !super::scanner::Scanner::of(text).word("select") {
+        if !cql_txn::Scanner::of(text).word("select") {
             return None;
         }
         cql_txn::parse_with_names(text, &["entries", "token"])

@@ -1,7 +1,8 @@
 //! Parses cqlsh's syntax of COPY.
 
+use cql_syntax::Scanner;
+
 use super::options::Direction;
-use crate::command::unquote;
 
 pub(super) struct CopyStatement {
     pub(super) keyspace: Option<String>,
@@ -17,7 +18,7 @@ pub(super) struct CopyStatement {
 
 impl CopyStatement {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let mut tokens = Tokens(text);
+        let mut tokens = Tokens(Scanner::of(text));
         tokens.expect("COPY")?;
         let first = tokens.name("the name of a table")?;
         let (keyspace, table) =
@@ -50,7 +51,7 @@ impl CopyStatement {
             tokens.expect("=")?;
             options.push((name, tokens.value()?));
         }
-        if !tokens.rest().is_empty() {
+        if !tokens.0.ends() {
             return Err(tokens.expected(if options.is_empty() { "WITH or ;" } else { "AND or ;" }));
         }
         Ok(Self { keyspace, table, columns, direction, file, options })
@@ -58,67 +59,35 @@ impl CopyStatement {
 }
 
 /// The unread end of the statement.
-struct Tokens<'a>(&'a str);
+struct Tokens<'a>(Scanner<'a>);
 
-impl<'a> Tokens<'a> {
-    /// Skips whitespace and comments.
-    fn rest(&mut self) -> &'a str {
-        loop {
-            self.0 = self.0.trim_start();
-            let end = match self.0.get(..2) {
-                Some("--" | "//") => "\n",
-                Some("/*") => "*/",
-                _ => return self.0,
-            };
-            self.0 = self.0[2..].split_once(end).map_or("", |(_, rest)| rest);
-        }
-    }
-
+impl Tokens<'_> {
     fn accept(&mut self, token: &str) -> bool {
-        let Some((start, rest)) = self.rest().split_at_checked(token.len()) else { return false };
-        let word_goes_on = token.ends_with(is_word) && rest.starts_with(is_word);
-        if word_goes_on || !start.eq_ignore_ascii_case(token) {
-            return false;
-        }
-        self.0 = rest;
-        true
+        self.0.word(token) || self.0.symbol(token)
     }
 
     fn expect(&mut self, token: &str) -> Result<(), String> {
         if self.accept(token) { Ok(()) } else { Err(self.expected(token)) }
     }
 
+    /// Like cqlsh, COPY takes either kind of quotes everywhere.
     fn quoted(&mut self) -> Option<String> {
-        let (value, rest) = unquote(self.rest())?;
-        self.0 = rest;
-        Some(value)
-    }
-
-    fn word(&mut self, is_part: fn(char) -> bool) -> Option<String> {
-        let text = self.rest();
-        let (word, rest) = text.split_at(text.find(|c| !is_part(c)).unwrap_or(text.len()));
-        self.0 = rest;
-        (!word.is_empty()).then(|| word.to_owned())
+        if self.0.rest().starts_with('"') { self.0.name() } else { self.0.text() }
     }
 
     fn name(&mut self, what: &str) -> Result<String, String> {
-        let name = self.quoted().or_else(|| self.word(is_word).map(|word| word.to_ascii_lowercase()));
-        name.ok_or_else(|| self.expected(what))
+        self.quoted().or_else(|| self.0.name()).ok_or_else(|| self.expected(what))
     }
 
     fn value(&mut self) -> Result<String, String> {
-        let value = self.quoted().or_else(|| self.word(|c| is_word(c) || c == '.' || c == '-'));
+        let value = self.quoted().or_else(|| self.0.bare().map(str::to_owned));
         value.ok_or_else(|| self.expected("a number, true, false or a value in single quotes"))
     }
 
-    fn expected(&mut self, what: &str) -> String {
-        let found = self.rest().split_whitespace().next().unwrap_or("the end of the statement");
+    fn expected(&self, what: &str) -> String {
+        let found = self.0.rest().split_whitespace().next().unwrap_or("the end of the statement");
         format!("COPY expects {what}, found {found:.40}; HELP COPY shows the syntax")
     }
-}
-
-fn is_word(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_'
 }
 
 #[cfg(test)]

@@ -366,7 +366,7 @@ impl<'a> Parser<'a> {
 }
 
 /// Strips the quotes from a token and unescapes doubled quotes.
-fn unquote(slice: &str, quote: char) -> String {
+pub(crate) fn unquote(slice: &str, quote: char) -> String {
     let inside = slice.get(1..slice.len().saturating_sub(1)).unwrap_or_default();
     if !inside.contains(quote) {
         return inside.to_owned();
