@@ -333,6 +333,10 @@ fn usage_and_connection_errors_end_the_shell(shell: &Shell) {
     let mut unused = shell.command(&["-e", "HELP"]);
     let output = unused.env("ACCORDD_PASSWORD", "nobody's").output().expect("starts");
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
+    shell.printed("CREATE KEYSPACE \"order\" WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}");
+    let reserved = shell.run(&["--keyspace", "order", "-e", "CREATE TABLE lines (id int PRIMARY KEY)"]);
+    assert_eq!(reserved.status.code(), Some(0), "{}", err(&reserved));
+    shell.printed("SELECT * FROM \"order\".lines; DROP KEYSPACE \"order\";");
     let output = shell.run(&["--keyspace", "nothing", "-e", "SELECT * FROM t;"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).contains("Invalid (0x2200)"), "{}", err(&output));

@@ -1,6 +1,6 @@
 //! Formats rows as CSV with a header line (RFC 4180, but with LF line endings).
 
-use client::ColumnType;
+use cql_value::Type;
 
 use crate::grid::Grid;
 use crate::literal::cell;
@@ -17,8 +17,8 @@ pub(crate) fn write(grid: &Grid<'_>, escape_formulas: bool) -> String {
 pub(crate) fn write_rows(grid: &Grid<'_>, escape_formulas: bool) -> String {
     let mut out = String::new();
     for row in &grid.rows {
-        let fields = grid.columns.iter().zip(row).map(|(column, raw)| match (&column.kind, cell(&column.kind, *raw)) {
-            (ColumnType::Text | ColumnType::Ascii, Some(text)) => text_field(&text, escape_formulas),
+        let fields = grid.types.iter().zip(row).map(|(ty, raw)| match (ty, cell(ty, *raw)) {
+            (Type::Text | Type::Ascii, Some(text)) => text_field(&text, escape_formulas),
             (_, other) => field(other.as_deref()),
         });
         out.push_str(&line(fields));
@@ -63,9 +63,10 @@ mod tests {
     #[test]
     fn formulas_are_escaped_on_request_and_negative_numbers_never() {
         use crate::grid::tests::column;
+        use client::ColumnType;
         let columns = [column("@t", ColumnType::Text), column("n", ColumnType::Tinyint)];
         let rows = ["=1+1", "\t-a,b", "a=b"].map(|text| vec![Some(text.as_bytes()), Some(&[0xff][..])]).to_vec();
-        let grid = Grid { columns: &columns, rows };
+        let grid = Grid::of(&columns, rows);
         assert_eq!(write(&grid, false), "@t,n\n=1+1,-1\n\"\t-a,b\",-1\na=b,-1\n");
         assert_eq!(write(&grid, true), "'@t,n\n'=1+1,-1\n\"'\t-a,b\",-1\na=b,-1\n");
     }

@@ -4,7 +4,6 @@ use client::{Class, Error, ErrorCode, TXN_ID_KEY, TransactionControl};
 
 use crate::caret::{explain, explain_syntax_error};
 use crate::escape::clean;
-use crate::literal::quoted;
 use crate::splitter::Statement;
 
 /// Formats the error code, message and source position. For an unknown outcome, adds the query that resolves it.
@@ -37,7 +36,7 @@ fn format_error(statement: &Statement, source: Option<&str>, error: &Error, is_r
         if TransactionControl::of(&statement.text).is_none()
             && let Some(id) = error.server().and_then(|server| server.payload.text(TXN_ID_KEY))
         {
-            let id = quoted(&clean(id));
+            let id = cql_value::quote_text(&clean(id));
             out.push_str(&format!("To check, run: SELECT outcome FROM accord.outcomes WHERE txn_id = {id};\n"));
         }
     }

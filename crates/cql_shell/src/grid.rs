@@ -1,11 +1,16 @@
 //! Result rows in the form that the output formatters use.
 
 use client::{Column, Rows};
+use cql_value::Type;
+
+use crate::literal::value_type;
 
 /// Column specs and each row's serialized cells; `None` is null.
 #[derive(Clone, Debug)]
 pub(crate) struct Grid<'a> {
     pub(crate) columns: &'a [Column],
+    /// That of each column. An unknown type is shown as a blob.
+    pub(crate) types: Vec<Type>,
     pub(crate) rows: Vec<Vec<Option<&'a [u8]>>>,
 }
 
@@ -13,7 +18,12 @@ impl<'a> Grid<'a> {
     pub(crate) fn new(rows: &'a Rows) -> Self {
         let columns = rows.columns();
         let cells = rows.iter().map(|row| (0..columns.len()).map(|at| row.bytes(at)).collect());
-        Self { columns, rows: cells.collect() }
+        Self::of(columns, cells.collect())
+    }
+
+    pub(crate) fn of(columns: &'a [Column], rows: Vec<Vec<Option<&'a [u8]>>>) -> Self {
+        let types = columns.iter().map(|column| value_type(&column.kind).unwrap_or(Type::Blob)).collect();
+        Self { columns, types, rows }
     }
 
     /// Joins the pages of one result; `None` if there are none.
@@ -50,6 +60,6 @@ pub(crate) mod tests {
         let first: Vec<Option<&[u8]>> =
             vec![Some(&[0, 0, 0, 1]), Some("Ann \"銀\",\nB".as_bytes()), Some(&tags), Some(&[255; 8])];
         let second: Vec<Option<&[u8]>> = vec![Some(&[0, 0, 1, 0]), Some(b"null"), None, None];
-        check(&Grid { columns: &columns, rows: vec![first, second] });
+        check(&Grid::of(&columns, vec![first, second]));
     }
 }

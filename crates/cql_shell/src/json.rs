@@ -1,11 +1,9 @@
 //! Formats rows as JSON Lines.
 
-use client::ColumnType;
+use cql_value::Type;
 
 use crate::grid::Grid;
-use crate::literal::{invalid, literal};
-use crate::parts;
-use crate::scalar::{self, Scalar};
+use crate::literal::{Shown, Spelling, cell, is_nested, parts};
 
 /// Writes one object per row, with the columns in order.
 ///
@@ -13,56 +11,39 @@ use crate::scalar::{self, Scalar};
 pub(crate) fn write(grid: &Grid<'_>) -> String {
     let mut out = String::new();
     for row in &grid.rows {
-        let cells = grid.columns.iter().zip(row);
-        let fields = cells.map(|(column, raw)| (column.name.clone(), value(&column.kind, *raw)));
+        let cells = grid.columns.iter().zip(&grid.types).zip(row);
+        let fields = cells.map(|((column, ty), raw)| (column.name.clone(), value(ty, *raw)));
         out.push_str(&object(fields));
         out.push('\n');
     }
     out
 }
 
-fn value(kind: &ColumnType, raw: Option<&[u8]>) -> String {
-    let Some(raw) = raw else { return "null".to_owned() };
-    match scalar::read(kind, raw) {
-        Some(Scalar::Number(digits)) => digits,
-        Some(Scalar::Boolean(flag)) => flag.to_string(),
-        Some(Scalar::Text(text)) => string(text),
-        Some(Scalar::NotFinite(text)) => string(text),
-        Some(Scalar::Quoted(text) | Scalar::Bare(text)) => string(&text),
-        None => nested(kind, raw).unwrap_or_else(|| string(&invalid(kind, raw))),
-    }
+fn value(ty: &Type, raw: Option<&[u8]>) -> String {
+    let Some(bytes) = raw else { return "null".to_owned() };
+    let json = if is_nested(ty) { nested(ty, bytes) } else { unquoted(ty, bytes) };
+    json.unwrap_or_else(|| string(&cell(ty, raw).unwrap_or_default()))
 }
 
-fn nested(kind: &ColumnType, raw: &[u8]) -> Option<String> {
-    match kind {
-        ColumnType::List(of) | ColumnType::Set(of) => Some(array(parts::elements(&[of], raw)?)),
-        ColumnType::Tuple(kinds) => Some(array(parts::components(kinds.iter(), raw)?)),
-        ColumnType::Map(key, of) => {
-            let entries = parts::elements(&[key, of], raw)?;
-            let pairs = entries.chunks_exact(2).map(|pair| (word(pair[0].0, pair[0].1), value(pair[1].0, pair[1].1)));
-            Some(object(pairs))
+/// A boolean or a finite number.
+fn unquoted(ty: &Type, raw: &[u8]) -> Option<String> {
+    if raw.is_empty() || !(cql_value::is_number(ty) || *ty == Type::Boolean) {
+        return None;
+    }
+    Shown.scalar(ty, raw).ok().filter(|text| !matches!(&**text, "NaN" | "Infinity" | "-Infinity"))
+}
+
+fn nested(ty: &Type, raw: &[u8]) -> Option<String> {
+    let parts = parts(ty, raw)?;
+    Some(match ty {
+        Type::Map(_) => object(parts.as_chunks().0.iter().map(|[(key_type, key), (ty, raw)]| {
+            (cell(key_type, *key).unwrap_or_else(|| "null".to_owned()), value(ty, *raw))
+        })),
+        Type::User(user) => {
+            object(user.fields.iter().zip(parts).map(|((name, _), (ty, raw))| (name.clone(), value(ty, raw))))
         }
-        ColumnType::Udt(_, _, fields) => {
-            let components = parts::components(fields.iter().map(|(_, kind)| kind), raw)?;
-            let named = fields.iter().zip(components);
-            Some(object(named.map(|((name, _), (kind, raw))| (name.clone(), value(kind, raw)))))
-        }
-        _ => None,
-    }
-}
-
-/// Formats a map key: text unquoted, other types as CQL literals.
-fn word(kind: &ColumnType, raw: Option<&[u8]>) -> String {
-    match raw.and_then(|raw| scalar::read(kind, raw)) {
-        Some(Scalar::Text(text)) => text.to_owned(),
-        Some(Scalar::Quoted(text)) => text,
-        _ => literal(kind, raw),
-    }
-}
-
-fn array(parts: Vec<parts::Part<'_>>) -> String {
-    let parts: Vec<String> = parts.into_iter().map(|(kind, raw)| value(kind, raw)).collect();
-    format!("[{}]", parts.join(","))
+        _ => format!("[{}]", Vec::from_iter(parts.into_iter().map(|(ty, raw)| value(ty, raw))).join(",")),
+    })
 }
 
 fn object(fields: impl Iterator<Item = (String, String)>) -> String {
@@ -78,7 +59,6 @@ fn string(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::literal::tests::{counted, types};
-    use ColumnType as Type;
     use proptest::prelude::*;
 
     #[test]
@@ -93,7 +73,7 @@ mod tests {
 
     #[test]
     fn maps_are_objects_and_sets_are_arrays() {
-        let map = Type::Map(Box::new(Type::Int), Box::new(Type::Set(Box::new(Type::Text))));
+        let map = Type::Map(Box::new((Type::Int, Type::Set(Box::new(Type::Text)))));
         let raw = counted(1, &[&[0, 0, 0, 5], &counted(1, &[b"a\"b"])]);
         assert_eq!(value(&map, Some(&raw)), r#"{"5":["a\"b"]}"#);
     }

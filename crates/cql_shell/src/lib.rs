@@ -6,7 +6,6 @@
 
 mod args;
 mod block;
-mod calendar;
 mod caret;
 mod command;
 mod copy;
@@ -23,10 +22,7 @@ mod json;
 mod link;
 mod literal;
 mod names;
-mod number;
-mod parts;
 mod run;
-mod scalar;
 mod schema;
 mod script;
 mod secret;

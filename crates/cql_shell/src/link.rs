@@ -8,9 +8,9 @@ use client::{
     HardenedStatement, Page, Payload, Proof, RequestOptions, Response, Session, SessionOptions, TlsOptions, Version,
 };
 use client_args::Security;
+use cql_value::quote_name;
 
 use crate::args::Args;
-use crate::literal::name;
 
 /// A connection that fails over to another contact point before the next statement.
 #[derive(Clone)]
@@ -211,7 +211,7 @@ impl Link {
 
     async fn use_keyspace(&self, connection: &Connection) -> Result<(), Error> {
         let Some(keyspace) = &self.keyspace else { return Ok(()) };
-        connection.query(&format!("USE {}", name(keyspace)), &[], &RequestOptions::default()).await?;
+        connection.query(&format!("USE {}", quote_name(keyspace)), &[], &RequestOptions::default()).await?;
         Ok(())
     }
 }

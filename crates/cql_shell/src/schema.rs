@@ -1,11 +1,11 @@
 //! Reads schema metadata for DESCRIBE and tab completion.
 
 use client::{Error, RequestOptions, Response, Row, Rows};
+use cql_value::quote_name;
 
 use crate::command::Describe;
 use crate::grid::Grid;
 use crate::link::Link;
-use crate::literal::name;
 use crate::names::{NAMES_MAX, Names};
 use crate::table;
 
@@ -15,11 +15,11 @@ const SCHEMAS: [&str; 2] = ["system_schema", "system_virtual_schema"];
 /// Returns the output of a DESCRIBE command.
 pub(crate) async fn describe(link: &mut Link, what: &Describe) -> Result<String, Error> {
     Ok(match what {
-        Describe::Keyspaces => lines(keyspaces(link).await?.iter().map(|keyspace| name(keyspace))),
+        Describe::Keyspaces => lines(keyspaces(link).await?.iter().map(|keyspace| quote_name(keyspace))),
         Describe::Tables => {
             let mut tables = tables(link).await?;
             tables.retain(|(keyspace, _)| link.keyspace().is_none_or(|current| current == keyspace));
-            lines(tables.iter().map(|(keyspace, table)| format!("{}.{}", name(keyspace), name(table))))
+            lines(tables.iter().map(|(keyspace, table)| format!("{}.{}", quote_name(keyspace), quote_name(table))))
         }
         Describe::Server(statement) => select(link, statement).await?.rows().map(description).unwrap_or_default(),
     })
@@ -35,7 +35,7 @@ fn description(rows: &Rows) -> String {
 
 /// Loads keyspace, table, view, column and role names for completion.
 pub(crate) async fn names(link: &mut Link) -> Result<Names, Error> {
-    let quote = |found: String| name(&found);
+    let quote = |found: String| quote_name(&found);
     let keyspaces = keyspaces(link).await?.into_iter().map(quote).collect();
     let mut tables = tables(link).await?;
     let views = select(link, "SELECT keyspace_name, view_name FROM system_schema.views").await?;
@@ -50,7 +50,7 @@ pub(crate) async fn names(link: &mut Link) -> Result<Names, Error> {
 /// Returns the roles that the user may see, or `None` without a login.
 async fn roles(link: &mut Link) -> Option<Vec<String>> {
     link.user()?;
-    Some(each(&select(link, "LIST ROLES").await.ok()?, |row| name(&text(row, 0))))
+    Some(each(&select(link, "LIST ROLES").await.ok()?, |row| quote_name(&text(row, 0))))
 }
 
 async fn keyspaces(link: &mut Link) -> Result<Vec<String>, Error> {

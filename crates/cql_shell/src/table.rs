@@ -1,6 +1,6 @@
 //! Formats rows as an aligned table, or as one block per row.
 
-use client::ColumnType;
+use cql_value::Type;
 
 use crate::escape::{escape, width};
 use crate::grid::Grid;
@@ -31,9 +31,9 @@ pub(crate) fn write_expanded(grid: &Grid<'_>) -> String {
     let mut out = String::new();
     for (nth, row) in grid.rows.iter().enumerate() {
         out.push_str(&format!("@ row {}\n{}+{}\n", nth + 1, "-".repeat(widest + 2), "-".repeat(widest + 2)));
-        for ((column, name), raw) in grid.columns.iter().zip(&names).zip(row) {
+        for ((ty, name), raw) in grid.types.iter().zip(&names).zip(row) {
             let gap = " ".repeat(widest - width(name));
-            out.push_str(&format!(" {name}{gap} | {}\n", shown(&column.kind, *raw)));
+            out.push_str(&format!(" {name}{gap} | {}\n", shown(ty, *raw)));
         }
     }
     out
@@ -52,11 +52,12 @@ struct Aligned {
 impl Aligned {
     fn new(grid: &Grid<'_>, at: usize) -> Self {
         let column = &grid.columns[at];
-        let head = [escape(&column.name).into_owned(), escape(&column.kind.to_string()).into_owned()];
-        let values = grid.rows.iter().map(|row| shown(&column.kind, row.get(at).copied().flatten()));
+        let ty = &grid.types[at];
+        let head = [escape(&column.name).into_owned(), escape(&ty.cql_name()).into_owned()];
+        let values = grid.rows.iter().map(|row| shown(ty, row.get(at).copied().flatten()));
         let cells: Vec<String> = head.into_iter().chain(values).collect();
         let width = cells.iter().map(|cell| width(cell)).max().unwrap_or(0);
-        Self { width, is_right: is_number(&column.kind), cells }
+        Self { width, is_right: cql_value::is_number(ty), cells }
     }
 
     fn cell(&self, line: usize) -> String {
@@ -66,28 +67,12 @@ impl Aligned {
     }
 }
 
-fn shown(kind: &ColumnType, raw: Option<&[u8]>) -> String {
-    match cell(kind, raw) {
+fn shown(ty: &Type, raw: Option<&[u8]>) -> String {
+    match cell(ty, raw) {
         None => NULL.to_owned(),
         Some(text) if text == NULL => format!("'{NULL}'"),
         Some(text) => escape(&text).into_owned(),
     }
-}
-
-const fn is_number(kind: &ColumnType) -> bool {
-    use ColumnType as Type;
-    matches!(
-        kind,
-        Type::Bigint
-            | Type::Counter
-            | Type::Decimal
-            | Type::Double
-            | Type::Float
-            | Type::Int
-            | Type::Smallint
-            | Type::Tinyint
-            | Type::Varint
-    )
 }
 
 #[cfg(test)]
@@ -113,7 +98,7 @@ mod tests {
     #[test]
     fn empty_table_has_a_header() {
         let columns = columns();
-        let grid = Grid { columns: &columns[..2], rows: Vec::new() };
+        let grid = Grid::of(&columns[..2], Vec::new());
         assert_eq!(write(&grid), "  id | Name\n int | text\n-----+------\n");
     }
 

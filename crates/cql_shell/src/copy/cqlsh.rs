@@ -9,13 +9,13 @@ use cql_value::Type;
 use super::dialect::Escaping;
 use super::format;
 use super::input::{Contents, Input};
-use super::nested::is_nested;
 use super::options::{ISO_DATE, Options};
 use super::progress::note;
 use super::reading::{Reading, Role};
 use super::records::Record;
 use super::survey::Survey;
 use super::values;
+use crate::literal::is_nested;
 
 impl Survey<'_> {
     /// `None` if cqlsh rejects the statement, or if one of `others` is certain to give the same rows.

@@ -9,10 +9,7 @@ use cql_value::{Type, UserType};
 use super::options::Options;
 use super::values;
 use crate::command::unquote;
-
-pub(super) fn is_nested(ty: &Type) -> bool {
-    matches!(ty, Type::List(_) | Type::Set(_) | Type::Map(_) | Type::Tuple(_) | Type::User(_) | Type::Vector(..))
-}
+use crate::literal::is_nested;
 
 /// Whether `ty` is `part`, or has it at any depth.
 pub(super) fn holds(ty: &Type, part: &Type) -> bool {

@@ -12,7 +12,7 @@ use super::options::Options;
 use super::reading::{Reading, Role, Slot};
 use super::records::{Record, is_blank};
 use super::target::Column;
-use super::{format, values};
+use super::values;
 use crate::escape::escape;
 
 pub(super) struct Row {
@@ -77,7 +77,7 @@ pub(super) fn convert(record: &Record, reading: &Reading) -> Result<Vec<Value>, 
 /// A row as it would be stored, on one line. Control characters and backslashes are escaped as in the shell's tables.
 pub(super) fn describe<'a>(columns: impl Iterator<Item = &'a Column>, values: &[Value]) -> String {
     let cell = |(column, value): (&Column, &Value)| {
-        let literal = format::literal(column.ty.unfrozen(), value.as_deref(), &Options::default());
+        let literal = crate::literal::literal(column.ty.unfrozen(), value.as_deref(), &Options::default());
         format!("{} = {}", column.name, escape(&literal.unwrap_or_else(|reason| reason)))
     };
     columns.zip(values).map(cell).collect::<Vec<_>>().join(", ")

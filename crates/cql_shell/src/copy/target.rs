@@ -1,14 +1,13 @@
 //! The table that a COPY reads or writes.
 
-use std::sync::Arc;
-
-use client::{ColumnType, Error, RequestOptions, Rows};
+use client::{Error, RequestOptions, Rows};
 use cql_schema::ColumnKind;
-use cql_value::{Type, UserType, quote_name, quote_text};
+use cql_value::{Type, quote_name, quote_text};
 
 use super::retry::Retries;
 use super::statement::CopyStatement;
 use crate::link::Link;
+use crate::literal::value_type;
 
 /// How often COPY tries to read the definition of its table.
 const DESCRIBE_ATTEMPTS: u32 = 3;
@@ -120,20 +119,4 @@ async fn pairs(link: &mut Link, query: &str) -> Result<Vec<(String, String)>, Er
         found.push((row.text(0)?.unwrap_or_default().to_owned(), row.text(1)?.unwrap_or_default().to_owned()));
     }
     Ok(found)
-}
-
-fn value_type(kind: &ColumnType) -> Option<Type> {
-    Some(match kind {
-        ColumnType::List(of) => Type::List(Box::new(value_type(of)?)),
-        ColumnType::Set(of) => Type::Set(Box::new(value_type(of)?)),
-        ColumnType::Map(key, value) => Type::Map(Box::new((value_type(key)?, value_type(value)?))),
-        ColumnType::Tuple(of) => Type::Tuple(of.iter().map(value_type).collect::<Option<_>>()?),
-        ColumnType::Udt(keyspace, name, fields) => {
-            let fields = fields.iter().map(|(name, kind)| Some((name.clone(), value_type(kind)?)));
-            let fields = fields.collect::<Option<_>>()?;
-            Type::User(Arc::new(UserType { keyspace: keyspace.clone(), name: name.clone(), fields }))
-        }
-        ColumnType::Custom(class) => Type::from_class_name(class)?,
-        scalar => Type::named(&scalar.to_string())?,
-    })
 }

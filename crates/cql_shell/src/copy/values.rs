@@ -29,7 +29,7 @@ pub(super) fn field(ty: &Type, text: &str, is_quoted: bool, options: &Options) -
     }
     let value = if cql_value::is_number(ty) {
         without_separators(text, options).and_then(|digits| scalar(ty, &digits, options))
-    } else if nested::is_nested(ty) {
+    } else if crate::literal::is_nested(ty) {
         nested::parse(ty, text, options)
     } else {
         scalar(ty, text, options)
