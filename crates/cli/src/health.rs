@@ -1,19 +1,16 @@
 //! `accordd health`: asks a node's HTTP port whether it is ready, for an image that has no other HTTP client.
 
-use super::{OK, say};
+use super::{OK, http, say};
 use node::Error;
+use reqwest::StatusCode;
 use settings::Address;
-use std::io;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tls::Connector;
 
 /// The probe's timeout. It is below that of the image's health check, so that the runtime records the reason.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The bytes of a response that are read.
-const RESPONSE_MAX: u64 = 16 << 10;
+const RESPONSE_MAX: usize = 16 << 10;
 
 /// Options of `health`.
 #[derive(Debug, Clone, clap::Args)]
@@ -30,27 +27,23 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let address = &args.address;
     let runtime = super::runtime()?;
-    let answered = runtime.block_on(async { timeout(TIMEOUT, fetch(address)).await? });
+    let answered = runtime.block_on(fetch(address));
     // Dropping the runtime would wait for a DNS lookup that has timed out.
     runtime.shutdown_background();
-    let response = answered.map_err(|error| Error::Failed(format!("no answer from {address}: {error}")))?;
-    let response = String::from_utf8_lossy(&response);
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    match (head.split(' ').nth(1), body.trim()) {
-        (Some("200"), "ok") => {
+    let (status, body) = answered.map_err(|why| Error::Failed(format!("no answer from {address}: {why}")))?;
+    match (status, String::from_utf8_lossy(&body).trim()) {
+        (StatusCode::OK, "ok") => {
             say("ready\n");
             Ok(OK)
         }
-        (Some("503"), reason) => Err(Error::Failed(format!("not ready: {}", reason.replace(char::is_control, " ")))),
+        (StatusCode::SERVICE_UNAVAILABLE, reason) => {
+            Err(Error::Failed(format!("not ready: {}", reason.replace(char::is_control, " "))))
+        }
         _ => Err(Error::Failed(format!("{address} is not the metrics port of a node; check --address"))),
     }
 }
 
-async fn fetch(address: &Address) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(address.to_string()).await?;
-    // In HTTP/1.0 the body is not chunked, and ends with the connection.
-    stream.write_all(b"GET /health/ready HTTP/1.0\r\n\r\n").await?;
-    let mut response = Vec::new();
-    stream.take(RESPONSE_MAX).read_to_end(&mut response).await?;
-    Ok(response)
+async fn fetch(address: &Address) -> Result<(StatusCode, Vec<u8>), String> {
+    let client = http::client(&Connector::without_roots().map_err(|error| error.to_string())?, TIMEOUT)?;
+    http::send(client.get(format!("http://{address}/health/ready")), RESPONSE_MAX).await
 }

@@ -12,6 +12,7 @@ mod gateway;
 mod hardened;
 mod health;
 mod help;
+mod http;
 mod import;
 mod init;
 mod journal;

@@ -37,6 +37,16 @@ impl Connector {
         Self::new(roots, identity.transpose()?.map(|(key, _)| key))
     }
 
+    /// Refuses every server. It suits a library that needs a configuration although it speaks only in the clear.
+    pub fn without_roots() -> Result<Self, Error> {
+        Self::new(Arc::new(RootCertStore::empty()), None)
+    }
+
+    /// The configuration, for a library that opens its own connections.
+    pub fn config(&self) -> ClientConfig {
+        ClientConfig::clone(&self.0)
+    }
+
     pub(crate) fn new(roots: Arc<RootCertStore>, identity: Option<Arc<CertifiedKey>>) -> Result<Self, Error> {
         let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| Error(error.to_string()))?.with_root_certificates(roots);

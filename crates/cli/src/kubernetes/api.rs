@@ -1,22 +1,24 @@
 //! The requests to the Kubernetes API server, as the service account of this pod.
 
 use super::rollout::{Pod, StatefulSet};
+use crate::http;
 use node::Error;
+use reqwest::Method;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
 use std::{env, fs, io};
 use tls::Connector;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 const ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
+const JSON: &str = "application/json";
+
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The bytes of a response that are read. It allows 512 KiB for each pod of the largest cluster.
-const RESPONSE_MAX: u64 = 32 << 20;
+/// It allows 512 KiB for each pod of the largest cluster.
+const RESPONSE_MAX: usize = 32 << 20;
 
 pub(super) struct Api {
     /// The host and the port.
@@ -37,7 +39,7 @@ impl Api {
 
     pub(super) async fn stateful_set(&self, name: &str) -> Result<StatefulSet, Error> {
         let namespace = &self.namespace;
-        let set = self.request(&format!("GET /apis/apps/v1/namespaces/{namespace}/statefulsets/{name}"), "").await?;
+        let set = self.get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}")).await?;
         let spec = &set["spec"];
         if spec["updateStrategy"]["type"] != "OnDelete" {
             return Err(Error::Failed(format!(
@@ -46,8 +48,7 @@ impl Api {
         }
         let labels = spec["selector"]["matchLabels"].as_object().into_iter().flatten();
         let selector = Vec::from_iter(labels.map(|(key, value)| format!("{key}%3D{}", text(value)))).join(",");
-        let list =
-            self.request(&format!("GET /api/v1/namespaces/{namespace}/pods?labelSelector={selector}"), "").await?;
+        let list = self.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}")).await?;
         let is_observed = set["status"]["observedGeneration"] == set["metadata"]["generation"];
         Ok(StatefulSet {
             replicas: spec["replicas"].as_u64().unwrap_or(0) as usize,
@@ -65,41 +66,28 @@ impl Api {
             "metadata": { "name": pod.name },
             "deleteOptions": { "preconditions": { "uid": pod.uid } }
         });
-        let line = format!("POST /api/v1/namespaces/{}/pods/{}/eviction", self.namespace, pod.name);
-        self.request(&line, &eviction.to_string()).await.map(drop)
+        let path = format!("/api/v1/namespaces/{}/pods/{}/eviction", self.namespace, pod.name);
+        self.request(Method::POST, &path, eviction.to_string()).await.map(drop)
     }
 
-    /// `line` has the method and the path.
-    async fn request(&self, line: &str, body: &str) -> Result<Value, Error> {
-        let failed = |why: String| Error::Failed(format!("Kubernetes API at {}: {line}: {why}", self.address));
-        let answered = timeout(TIMEOUT, self.exchange(line, body)).await.map_err(|_| failed("no answer".to_owned()))?;
-        let response = answered.map_err(|error| failed(error.to_string()))?;
-        let (head, content) = response.split_once("\r\n\r\n").unwrap_or_default();
-        let status = head.split(' ').nth(1).unwrap_or_default();
-        let object: Value =
-            serde_json::from_str(content).map_err(|error| failed(format!("status {status}: {error}")))?;
-        if status.starts_with('2') { Ok(object) } else { Err(failed(text(&object["message"]))) }
+    async fn get(&self, path: &str) -> Result<Value, Error> {
+        self.request(Method::GET, path, String::new()).await
     }
 
-    async fn exchange(&self, line: &str, body: &str) -> io::Result<String> {
+    async fn request(&self, method: Method, path: &str, body: String) -> Result<Value, Error> {
+        let failed = |why: String| Error::Failed(format!("Kubernetes API at {}: {method} {path}: {why}", self.address));
         // The kubelet replaces these files while the pod runs.
-        let token = account_file("token")?;
+        let token = account_file("token").map_err(|error| failed(error.to_string()))?;
         let ca_file = Path::new(ACCOUNT_DIR).join("ca.crt");
-        let connector = Connector::from_files(Some(&ca_file), None).map_err(io::Error::other)?;
-        let socket = TcpStream::connect(&self.address).await?;
-        let mut stream = connector.connect(socket, &self.address).await.map_err(io::Error::other)?;
-        // In HTTP/1.0 the body is not chunked, and ends with the connection.
-        let request = format!(
-            "{line} HTTP/1.0\r\nHost: {}\r\nAuthorization: Bearer {token}\r\nAccept: application/json\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-            self.address,
-            body.len()
-        );
-        stream.write_all(request.as_bytes()).await?;
-        stream.flush().await?;
-        let mut response = String::new();
-        stream.take(RESPONSE_MAX).read_to_string(&mut response).await?;
-        Ok(response)
+        let tls = Connector::from_files(Some(&ca_file), None).map_err(|error| failed(error.to_string()))?;
+        let request = http::client(&tls, TIMEOUT)
+            .map_err(failed)?
+            .request(method.clone(), format!("https://{}{path}", self.address));
+        let request = request.bearer_auth(token).header(ACCEPT, JSON).header(CONTENT_TYPE, JSON).body(body);
+        let (status, content) = http::send(request, RESPONSE_MAX).await.map_err(failed)?;
+        let object: Value =
+            serde_json::from_slice(&content).map_err(|error| failed(format!("status {status}: {error}")))?;
+        if status.is_success() { Ok(object) } else { Err(failed(text(&object["message"]))) }
     }
 }
 
