@@ -41,9 +41,9 @@ use std::num::NonZeroU64;
 
 /// The resolution of all timers.
 const TICK: Micros = Micros::from_millis(10);
-/// A node announces each of its claims this often. Its peers drop one that they have not heard of for the lease.
+/// A node announces each of its claims this often. Its peers drop one that they have not heard of for `SILENCE_MAX`.
 const RENEWAL: Micros = Micros::from_millis(40);
-const LEASE: Micros = Micros::from_millis(150);
+const SILENCE_MAX: Micros = Micros::from_millis(150);
 /// How long a claim waits for consent once no earlier claim is left.
 const CONSENT_WAIT: Micros = Micros::from_millis(100);
 /// A granted claim lapses if its request shows no progress for at least this long.
@@ -321,7 +321,7 @@ impl Claims {
                     None if self.remote.keys().filter(|(node, _)| *node == from).count() >= CLAIMS_MAX => return,
                     _ => self.remember(&claim.keys, Contention::Recent),
                 }
-                self.remote.insert(id, Remote { claim, until: self.now + LEASE, has_consent: !wants_consent });
+                self.remote.insert(id, Remote { claim, until: self.now + SILENCE_MAX, has_consent: !wants_consent });
             }
             Verb::Consent { owner, round } => {
                 self.silent.remove(from);

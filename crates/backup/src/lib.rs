@@ -3,7 +3,7 @@
 //! A [`Barrier`] chooses a point of the transaction order, and finds replicas that together hold exactly the writes
 //! before it. A [`Merge`] joins their pages into one sorted stream, which is stored as parts and a [`Manifest`].
 //! [`Restore`] adapts the schema to a new cluster, and a [`Load`] distributes the parts. After a lost quorum, a
-//! [`salvage`] takes the place of the barrier. A [`lease`] keeps two commands from writing to one bucket prefix.
+//! [`salvage`] takes the place of the barrier. A [`bucket_lock`] keeps two commands from writing to one bucket prefix.
 //!
 //! A continuous backup adds [`Segment`]s of changes to full backups, on a [`schedule`]. The [`Inventory`] of its [`Files`]
 //! says which tables and times it can restore, and a [`Moment`] is the state at one of them. A [`Graft`] takes a table or
@@ -20,6 +20,7 @@
 #![deny(missing_docs)]
 
 mod barrier;
+pub mod bucket_lock;
 pub mod command_version;
 mod coverage;
 mod envelope;
@@ -27,7 +28,6 @@ mod files;
 mod graft;
 mod groups;
 mod inventory;
-pub mod lease;
 pub mod ledger;
 #[cfg(test)]
 mod leftover_tests;

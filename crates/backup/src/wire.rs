@@ -28,7 +28,7 @@ pub enum Request {
     Probe(BackupId, Option<Hlc>),
     /// Stop recording, and keep as many writes of each store as [`Probe::writes`] has counted.
     Freeze(BackupId, Vec<u64>),
-    /// Extend the lease of a frozen snapshot. Fails if the node has none.
+    /// Keep a frozen snapshot from expiring. Fails if the node has none.
     Renew(BackupId),
     /// Answered by [`Reply::Page`]. Only transactional tables are read from the snapshot.
     Page(BackupId, Stage, FetchEntries),
@@ -121,7 +121,7 @@ pub enum QuorumStep {
     Stop,
     /// Drop the recording.
     Discard,
-    /// Extend the lease. Fails if the node has no snapshot.
+    /// Keep the snapshot from expiring. Fails if the node has none.
     Renew,
     /// Drop the snapshot.
     Release,

@@ -103,8 +103,8 @@ pub enum Exclusion {
     Busy,
     /// Why it cannot be locked.
     Unprotected(String),
-    /// The store has no locks, so the command takes a lease.
-    NeedsLease,
+    /// The store has no locks of its own, so the command writes and renews one.
+    NeedsBucketLock,
 }
 
 /// A directory, or a prefix in a bucket. Paths are relative to it, and the empty path is the location itself.

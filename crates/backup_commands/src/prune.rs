@@ -124,7 +124,7 @@ async fn first_kept(archive: &mut Archive, keep: Micros) -> Result<Option<usize>
 
 /// Deletes only what a backup writes. The manifest goes first, so that the rest is never taken for a complete backup.
 async fn delete_full(location: &Location) -> Result<(), Error> {
-    for file in [Manifest::FILE, PROGRESS_FILE, backup::lease::FILE] {
+    for file in [Manifest::FILE, PROGRESS_FILE, backup::bucket_lock::FILE] {
         location.delete(file).await?;
     }
     for stage in Stage::ALL.map(Stage::name) {

@@ -1,19 +1,19 @@
 //! The right to write to a location, from the lock to the manifest.
 //!
 //! A directory is locked through the operating system, for as long as the process lives. A bucket has a
-//! [lease], whose rules this module follows for both.
+//! [bucket_lock], whose rules this module follows for both.
 
 use crate::create::{PROGRESS_FILE, Progress};
 use crate::effects::{Condition, Exclusion, FileVersion, Written};
 use crate::{Error, Location, Mutant, archive, race, random_id};
-use backup::lease::{self, Claim, Contender, Lease};
+use backup::bucket_lock::{self, BucketLock, Claim, Contender};
 use backup::origin::Owner;
 use backup::part::PartId;
 use backup::{BackupId, Manifest, Stage};
 use protocol::Micros;
 use std::cell::Cell;
 
-/// The interval at which a contender reads the lease.
+/// The interval at which a contender reads the lock.
 const POLL_PERIOD: Micros = Micros::from_millis(250);
 
 /// How often a conditional write is tried, if it loses its reply or meets the late write of another command.
@@ -54,13 +54,13 @@ impl Writer {
     /// Creates and locks the location of one backup. Fails if it is in use, or if another command writes to it.
     pub async fn lock(location: &Location) -> Result<Self, Error> {
         check_unused(location).await?;
-        let (writer, lease) = Self::acquire(location, random_id(&location.env)?).await?;
+        let (writer, lock) = Self::acquire(location, random_id(&location.env)?).await?;
         // The previous holder may have finished since the first check, or have stopped just before its last write.
         if location.has(Manifest::FILE).await? {
-            location.delete(lease::FILE).await?;
+            location.delete(bucket_lock::FILE).await?;
             return Err(exists(location));
         }
-        if let Some(manifest) = lease.committed {
+        if let Some(manifest) = lock.committed {
             writer.publish(&manifest).await?;
             return Err(exists(location));
         }
@@ -68,23 +68,23 @@ impl Writer {
     }
 
     /// Creates and locks the location, whatever it has.
-    pub(crate) async fn acquire(location: &Location, id: BackupId) -> Result<(Self, Lease), Error> {
+    pub(crate) async fn acquire(location: &Location, id: BackupId) -> Result<(Self, BucketLock), Error> {
         let name = location.name("");
         let busy = || Error::Contended(format!("another backup is being written to {name}; nothing was changed"));
         let warn = |why: &str| location.env.log(&format!("warning: {why}; run no other backup to {name} meanwhile"));
         let exclusion = location.store.lock(&location.folder)?;
         let writer = Self { id, location: location.clone(), exclusion, lacks_conditions: Cell::new(false) };
-        let mut lease = Lease::default();
+        let mut lock = BucketLock::default();
         match &writer.exclusion {
             Exclusion::Locked(_) => {}
             Exclusion::Busy => return Err(busy()),
             Exclusion::Unprotected(why) => warn(why),
-            Exclusion::NeedsLease => lease = writer.take_lease().await?.ok_or_else(busy)?,
+            Exclusion::NeedsBucketLock => lock = writer.take_lock().await?.ok_or_else(busy)?,
         }
         if writer.lacks_conditions.get() {
             warn("this store does not support conditional writes");
         }
-        Ok((writer, lease))
+        Ok((writer, lock))
     }
 
     /// The progress of an interrupted backup. Fails if that is of another cluster.
@@ -97,19 +97,19 @@ impl Writer {
         Ok(progress)
     }
 
-    fn has_lease(&self) -> bool {
-        matches!(self.exclusion, Exclusion::NeedsLease)
+    fn has_bucket_lock(&self) -> bool {
+        matches!(self.exclusion, Exclusion::NeedsBucketLock)
     }
 
-    /// Creates or replaces a file. Fails with [`Error::Contended`] if this command has lost its lease.
+    /// Creates or replaces a file. Fails with [`Error::Contended`] if this command has lost its lock.
     pub async fn put(&self, file: &str, bytes: Vec<u8>) -> Result<(), Error> {
-        if !self.has_lease() {
+        if !self.has_bucket_lock() {
             return put_unlocked(&self.location, file, bytes).await;
         }
         for _ in 0..WRITES_MAX {
             // In this order, whatever a later holder writes to the file fails the condition.
             let seen = self.location.store.head(self.location.path(file)).await?;
-            self.own_lease().await?;
+            self.own_lock().await?;
             if self.put_if(file, bytes.clone(), seen).await? {
                 return Ok(());
             }
@@ -117,24 +117,24 @@ impl Writer {
         Err(self.unwritten(file))
     }
 
-    /// Keeps the lease while `copy` stores the parts, and then stores the manifest that it returns.
+    /// Keeps the lock while `copy` stores the parts, and then stores the manifest that it returns.
     pub async fn write(&self, copy: impl Future<Output = Result<Manifest, Error>>) -> Result<Manifest, Error> {
-        let copied = race(copy, async { Err(self.keep_lease(lease::RENEWAL_PERIOD).await) }).await;
+        let copied = race(copy, async { Err(self.keep_lock(bucket_lock::RENEWAL_PERIOD).await) }).await;
         let Ok(manifest) = copied else {
             self.release().await;
             return copied;
         };
-        self.renew(&|lease| lease.committed = Some(Box::new(manifest.clone()))).await?;
+        self.renew(&|lock| lock.committed = Some(Box::new(manifest.clone()))).await?;
         self.publish(&manifest).await.map(|()| manifest)
     }
 
     pub(crate) async fn release(&self) {
-        // A lease that cannot be released expires.
-        let _ = self.renew(&|lease| lease.holder = None).await;
+        // A lock that cannot be released expires.
+        let _ = self.renew(&|lock| lock.holder = None).await;
     }
 
-    /// Ends once the lease is lost. A renewal that fails does no harm, because every write checks the lease.
-    pub(crate) async fn keep_lease(&self, period: Micros) -> Error {
+    /// Ends once the lock is lost. A renewal that fails does no harm, because every write checks the lock.
+    pub(crate) async fn keep_lock(&self, period: Micros) -> Error {
         loop {
             self.location.env.sleep(period).await;
             if let Err(lost @ Error::Contended(_)) = self.renew(&|_| ()).await {
@@ -168,7 +168,7 @@ impl Writer {
                 self.location.delete(&file).await?;
             }
         }
-        self.location.delete(lease::FILE).await
+        self.location.delete(bucket_lock::FILE).await
     }
 
     /// Writes a file unless it has changed since it was `seen`. Returns false if it has, or if the reply was lost.
@@ -193,63 +193,63 @@ impl Writer {
         ))
     }
 
-    async fn lease(&self) -> Result<(Lease, Option<FileVersion>), Error> {
-        Ok(match self.location.store.get(self.location.path(lease::FILE)).await? {
+    async fn lock(&self) -> Result<(BucketLock, Option<FileVersion>), Error> {
+        Ok(match self.location.store.get(self.location.path(bucket_lock::FILE)).await? {
             // A directory that was copied into the bucket may have brought its empty lock file.
-            Some((bytes, version)) => (Lease::decode(&bytes).unwrap_or_default(), Some(version)),
-            None => (Lease::default(), None),
+            Some((bytes, version)) => (BucketLock::decode(&bytes).unwrap_or_default(), Some(version)),
+            None => (BucketLock::default(), None),
         })
     }
 
-    async fn own_lease(&self) -> Result<(Lease, Option<FileVersion>), Error> {
-        let (lease, seen) = self.lease().await?;
-        if lease.holder != Some(self.id) {
+    async fn own_lock(&self) -> Result<(BucketLock, Option<FileVersion>), Error> {
+        let (lock, seen) = self.lock().await?;
+        if lock.holder != Some(self.id) {
             return Err(Error::Contended(format!("{}: {TAKEN_OVER}", self.location.name(""))));
         }
-        Ok((lease, seen))
+        Ok((lock, seen))
     }
 
-    /// Shows that this command still runs, and makes a change to its lease. Does nothing without one.
-    async fn renew(&self, change: &dyn Fn(&mut Lease)) -> Result<(), Error> {
-        if !self.has_lease() {
+    /// Shows that this command still runs, and makes a change to its lock. Does nothing without one.
+    async fn renew(&self, change: &dyn Fn(&mut BucketLock)) -> Result<(), Error> {
+        if !self.has_bucket_lock() {
             return Ok(());
         }
         for _ in 0..WRITES_MAX {
-            let (mut lease, seen) = self.own_lease().await?;
-            lease.renewals += 1;
-            change(&mut lease);
-            if self.put_if(lease::FILE, lease.encode(), seen).await? {
+            let (mut lock, seen) = self.own_lock().await?;
+            lock.renewals += 1;
+            change(&mut lock);
+            if self.put_if(bucket_lock::FILE, lock.encode(), seen).await? {
                 return Ok(());
             }
         }
-        Err(self.unwritten(lease::FILE))
+        Err(self.unwritten(bucket_lock::FILE))
     }
 
-    /// `None` if another command renews the lease.
-    async fn take_lease(&self) -> Result<Option<Lease>, Error> {
+    /// `None` if another command renews the lock.
+    async fn take_lock(&self) -> Result<Option<BucketLock>, Error> {
         let env = &self.location.env;
         let mut contender = Contender::new(self.id);
         let mut has_waited = false;
         loop {
-            let (found, seen) = self.lease().await?;
+            let (found, seen) = self.lock().await?;
             match contender.step(env.now().mono, &found) {
                 Claim::Refused => return Ok(None),
-                Claim::Take(lease) => {
-                    if self.put_if(lease::FILE, lease.encode(), seen).await? {
+                Claim::Take(lock) => {
+                    if self.put_if(bucket_lock::FILE, lock.encode(), seen).await? {
                         // The file exists, so only a store that ignores conditions creates it again.
-                        if self.put_if(lease::FILE, lease.encode(), None).await? {
+                        if self.put_if(bucket_lock::FILE, lock.encode(), None).await? {
                             self.lacks_conditions.set(true);
                         }
-                        return Ok(Some(lease));
+                        return Ok(Some(lock));
                     }
                     if !contender.on_failed_write() {
-                        return Err(self.unwritten(lease::FILE));
+                        return Err(self.unwritten(bucket_lock::FILE));
                     }
                 }
                 Claim::Wait if has_waited => {}
                 Claim::Wait => {
-                    let seconds = lease::DURATION.0 / 1_000_000;
-                    let file = self.location.name(lease::FILE);
+                    let seconds = bucket_lock::DURATION.0 / 1_000_000;
+                    let file = self.location.name(bucket_lock::FILE);
                     env.log(&format!("waiting up to {seconds} s to see whether another backup renews {file}"));
                     has_waited = true;
                 }

@@ -263,7 +263,7 @@ impl Remnant {
                     .take(node, page)
                     .map_err(|why| Error::Failed(format!("node {} cannot be used: {why}", node.0)))?;
             }
-            // The lease is renewed on this thread.
+            // The lock is renewed on this thread.
             tokio::task::yield_now().await;
         }
     }

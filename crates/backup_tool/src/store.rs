@@ -106,7 +106,7 @@ impl Storage {
 
     /// A mount that is gone leaves an empty directory or none. Files that went there would vanish when it returns.
     fn check_present(&self) -> Result<(), Error> {
-        let lock = self.full_name(backup::lease::FILE);
+        let lock = self.full_name(backup::bucket_lock::FILE);
         if self.has_lock.get() && !std::path::Path::new(&lock).exists() {
             return Err(Error::Unavailable(format!(
                 "{lock} is gone; bring the directory back, or start the command again"
@@ -249,7 +249,7 @@ impl Store for Storage {
 
     fn lock(&self, folder: &str) -> Result<Exclusion, Error> {
         if !self.is_directory {
-            return Ok(Exclusion::NeedsLease);
+            return Ok(Exclusion::NeedsBucketLock);
         }
         self.check_present()?;
         let dir = std::path::PathBuf::from(self.full_name(folder));
@@ -262,9 +262,11 @@ impl Store for Storage {
                 Error::Config(text)
             });
         }
-        // The lock file of a backup is empty, or is the lease from a copy of a bucket. That of a node holds a process id.
-        let file = dir.join(backup::lease::FILE);
-        if std::fs::read(&file).is_ok_and(|bytes| !bytes.is_empty() && backup::lease::Lease::decode(&bytes).is_none()) {
+        // The lock file of a backup is empty, or is the lock from a copy of a bucket. That of a node holds a process id.
+        let file = dir.join(backup::bucket_lock::FILE);
+        if std::fs::read(&file)
+            .is_ok_and(|bytes| !bytes.is_empty() && backup::bucket_lock::BucketLock::decode(&bytes).is_none())
+        {
             let file = file.display();
             return Err(Error::Failed(format!(
                 "{file} belongs to a node's data directory or to another program; choose another location"

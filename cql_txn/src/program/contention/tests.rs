@@ -109,7 +109,7 @@ fn a_frozen_node_delays_the_others_once() {
     let mut nodes = Nodes::new();
     nodes.claim(0, "a");
     nodes.frozen = Some(0);
-    assert_eq!(nodes.write(1, "a"), LEASE);
+    assert_eq!(nodes.write(1, "a"), SILENCE_MAX);
 
     let mut nodes = Nodes { frozen: Some(0), ..Nodes::new() };
     for wait in [CONSENT_WAIT, Micros(0)] {

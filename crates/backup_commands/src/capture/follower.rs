@@ -49,7 +49,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Ends only if the capture was stopped, the lease is lost, or another cluster answers.
+    /// Ends only if the capture was stopped, the lock is lost, or another cluster answers.
     pub(super) async fn run(&mut self) -> Result<Ending, Error> {
         let capture = self.capture;
         loop {

@@ -23,7 +23,7 @@ use crate::text::{self, date};
 use crate::trust::Attested;
 use crate::writer::{self, Writer};
 use crate::{Archive, Env, Error, Location, Target, create, race, random_id};
-use backup::lease::CAPTURE_RENEWAL_PERIOD;
+use backup::bucket_lock::CAPTURE_RENEWAL_PERIOD;
 use backup::origin::{Origin, Owner};
 use backup::wire::{Reply, Request};
 use backup::{BackupId, Segment, SegmentId, Span};
@@ -170,7 +170,7 @@ impl Capture {
             let background = async {
                 // Each race would otherwise hold another copy of these large futures.
                 let tasks = Box::pin(join3(catch_up::run(self, &writer), fulls::run(self, archive), self.report()));
-                Err(race(writer.keep_lease(CAPTURE_RENEWAL_PERIOD), async { match tasks.await.0 {} }).await)
+                Err(race(writer.keep_lock(CAPTURE_RENEWAL_PERIOD), async { match tasks.await.0 {} }).await)
             };
             let interrupted = async {
                 interrupt.as_mut().await;
@@ -181,7 +181,7 @@ impl Capture {
                 Ok(Ending::Paused)
             };
             let ending = race(interrupted, race(Box::pin(follower.run()), background)).await;
-            // The store may only have lost the lease's file. Another capture refuses the next attempt.
+            // The store may only have lost the lock's file. Another capture refuses the next attempt.
             if let Err(Error::Contended(why)) = ending {
                 self.problems.set(Task::Start, why);
                 continue;

@@ -23,10 +23,10 @@ use tracing::{info, warn};
 const PINS_MAX: usize = 4;
 
 /// How long a snapshot outlasts its last request, before and after it is frozen.
-const RECORDING_LEASE: Duration = Duration::from_secs(90);
-const FROZEN_LEASE: Duration = Duration::from_secs(600);
+const RECORDING_IDLE_MAX: Duration = Duration::from_secs(90);
+const FROZEN_IDLE_MAX: Duration = Duration::from_secs(600);
 
-const LEASE_CHECK_PERIOD: Duration = Duration::from_secs(5);
+const IDLE_CHECK_PERIOD: Duration = Duration::from_secs(5);
 
 const GONE: &str = "the node has no snapshot for this backup; it has restarted, or the snapshot has expired";
 const ABANDONED: &str = "the node has applied too many writes while the backup began";
@@ -53,7 +53,7 @@ impl Pins {
         self.pins.borrow().len()
     }
 
-    /// Renews the lease.
+    /// Counts as a use.
     fn with<T>(&self, id: BackupId, visit: impl FnOnce(&mut Pin) -> Option<T>) -> Result<T, String> {
         let mut pins = self.pins.borrow_mut();
         let pin = pins.get_mut(&id).ok_or(GONE)?;
@@ -70,7 +70,7 @@ impl Pins {
             return Err(format!(
                 "the node has {} backups in progress; an interrupted one expires after {} minutes",
                 self.count(),
-                FROZEN_LEASE.as_secs() / 60
+                FROZEN_IDLE_MAX.as_secs() / 60
             ));
         }
         self.pins.borrow_mut().insert(id, Pin { files: None, writes: None, used_at: Instant::now() });
@@ -180,13 +180,13 @@ async fn step_stores(backups: &Backups, id: BackupId, step: PauseStep) -> Result
     result.map_err(str::to_owned)
 }
 
-/// Releases a snapshot once its lease has ended.
+/// Releases a snapshot once it has been idle for too long.
 async fn expire(backups: Weak<Backups>, id: BackupId) {
     loop {
-        sleep(LEASE_CHECK_PERIOD).await;
+        sleep(IDLE_CHECK_PERIOD).await;
         let Some(backups) = backups.upgrade() else { return };
-        let lease = |pin: &Pin| if pin.writes.is_some() { FROZEN_LEASE } else { RECORDING_LEASE };
-        let is_over = backups.pins.pins.borrow().get(&id).map(|pin| pin.used_at.elapsed() > lease(pin));
+        let idle_max = |pin: &Pin| if pin.writes.is_some() { FROZEN_IDLE_MAX } else { RECORDING_IDLE_MAX };
+        let is_over = backups.pins.pins.borrow().get(&id).map(|pin| pin.used_at.elapsed() > idle_max(pin));
         match is_over {
             None => return,
             Some(false) => {}

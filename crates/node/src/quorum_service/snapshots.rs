@@ -20,7 +20,7 @@ use tokio::time::Instant;
 const PINS_MAX: usize = 4;
 
 /// How long a snapshot outlasts its last request.
-const LEASE: Duration = Duration::from_secs(600);
+const IDLE_MAX: Duration = Duration::from_secs(600);
 
 const GONE: &str = "the node has no snapshot of its quorum tables; it has restarted, or the snapshot has expired";
 
@@ -56,7 +56,7 @@ impl Snapshots {
     }
 
     pub(super) fn expire(&self) {
-        if let Some((id, _)) = self.idlest().filter(|(_, used_at)| used_at.elapsed() > LEASE) {
+        if let Some((id, _)) = self.idlest().filter(|(_, used_at)| used_at.elapsed() > IDLE_MAX) {
             self.release(id);
         }
     }
@@ -84,7 +84,7 @@ impl Snapshots {
         spawn_blocking(move || drop(pin));
     }
 
-    /// Renews the lease.
+    /// Counts as a use.
     fn with<T>(&self, id: BackupId, visit: impl FnOnce(&mut Pin) -> T) -> Result<T, String> {
         let mut pins = lock(&self.0);
         let pin = pins.get_mut(&id).ok_or(GONE)?;

@@ -9,7 +9,7 @@ use backup_commands::restore::{self, Restored};
 use backup_commands::{Error, Location, prune, verify};
 use protocol::{Hlc, Micros, Now};
 
-/// The monotonic clock of a capture runs this much faster than the world's, so that its leases end within a run.
+/// The monotonic clock of a capture runs this much faster than the world's, so that its locks end within a run.
 const CAPTURE_SPEED: u64 = 6;
 
 /// The most ticks that a request or a reply takes, usually and if it is delayed.

@@ -188,7 +188,7 @@ impl Store for Surroundings {
     }
 
     fn lock(&self, folder: &str) -> Result<Exclusion, Error> {
-        Ok(self.locks.as_ref().map_or(Exclusion::NeedsLease, |locks| locks.take(folder)))
+        Ok(self.locks.as_ref().map_or(Exclusion::NeedsBucketLock, |locks| locks.take(folder)))
     }
 }
 

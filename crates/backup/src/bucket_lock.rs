@@ -1,16 +1,16 @@
-//! The lease with which one command at a time writes to a prefix of a bucket.
+//! The lock with which one command at a time writes to a prefix of a bucket.
 //!
 //! The holder renews the file [`FILE`] by compare-and-set. A contender that sees a renewal is refused, and one that sees
-//! none for [`DURATION`] takes the lease over. Each measures only its own monotonic time.
+//! none for [`DURATION`] takes the lock over. Each measures only its own monotonic time.
 //!
 //! The previous holder may have been merely slow, so time does not protect the backup. These rules do:
 //!
-//! 1. A holder reads the version of a file, then checks its lease, then writes on the condition of that version. A late
+//! 1. A holder reads the version of a file, then checks its lock, then writes on the condition of that version. A late
 //!    write therefore cannot replace what a successor has written.
 //! 2. A successor first rewrites the progress, and then writes every part that the progress does not count. It thereby
 //!    replaces a late write that came before its own.
-//! 3. A holder commits by putting the manifest into the lease. A successor that finds it there only publishes it.
-//! 4. No part is deleted, and neither is the lease, until the manifest exists. That is never replaced.
+//! 3. A holder commits by putting the manifest into the lock. A successor that finds it there only publishes it.
+//! 4. No part is deleted, and neither is the lock, until the manifest exists. That is never replaced.
 //!
 //! S3 derives a version from the contents. Rule 1 therefore misses the case in which a successor writes the very bytes
 //! that an earlier command has left in a part, while the late write has others.
@@ -19,7 +19,7 @@ use crate::{BackupId, Manifest};
 use protocol::Micros;
 use serde::{Deserialize, Serialize};
 
-/// The name of the lease. The lock file of a directory has the same.
+/// The name of the lock. The lock file of a directory has the same.
 pub const FILE: &str = "LOCK";
 
 /// The interval between renewals.
@@ -28,7 +28,7 @@ pub const RENEWAL_PERIOD: Micros = Micros::from_secs(1);
 /// The same for a capture, which runs for months and pays for each request.
 pub const CAPTURE_RENEWAL_PERIOD: Micros = Micros::from_secs(10);
 
-/// How long a lease must be unchanged before it is taken over.
+/// How long a lock must be unchanged before it is taken over.
 pub const DURATION: Micros = Micros::from_secs(15);
 
 /// A contender aborts after this many of its writes have failed.
@@ -36,7 +36,7 @@ const FAILED_WRITES_MAX: u32 = 8;
 
 /// The contents of [`FILE`]. The default stands for a missing file.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Lease {
+pub struct BucketLock {
     /// A random number of the command that holds it.
     pub holder: Option<BackupId>,
     /// Rises with each write, so that no two have the same bytes.
@@ -45,7 +45,7 @@ pub struct Lease {
     pub committed: Option<Box<Manifest>>,
 }
 
-impl Lease {
+impl BucketLock {
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
@@ -60,15 +60,15 @@ impl Lease {
 /// What a contender does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Claim {
-    /// Replace the lease that was read by this one.
-    Take(Lease),
-    /// Read the lease again soon.
+    /// Replace the lock that was read by this one.
+    Take(BucketLock),
+    /// Read the lock again soon.
     Wait,
     /// Abort, because the holder runs.
     Refused,
 }
 
-/// A command that wants the lease.
+/// A command that wants the lock.
 #[derive(Debug)]
 pub struct Contender {
     id: BackupId,
@@ -83,8 +83,8 @@ impl Contender {
         Self { id, watched: None, failed_writes: 0 }
     }
 
-    /// Takes the lease as it has just been read.
-    pub fn step(&mut self, now: Micros, found: &Lease) -> Claim {
+    /// Takes the lock as it has just been read.
+    pub fn step(&mut self, now: Micros, found: &BucketLock) -> Claim {
         // The contender finds its own id if the reply to its write was lost.
         if let Some(holder) = found.holder.filter(|holder| *holder != self.id) {
             let (watched, since) = *self.watched.get_or_insert(((holder, found.renewals), now));
@@ -95,7 +95,11 @@ impl Contender {
                 return Claim::Wait;
             }
         }
-        Claim::Take(Lease { holder: Some(self.id), renewals: found.renewals + 1, committed: found.committed.clone() })
+        Claim::Take(BucketLock {
+            holder: Some(self.id),
+            renewals: found.renewals + 1,
+            committed: found.committed.clone(),
+        })
     }
 
     /// Returns whether to go on after a [`Claim::Take`] that did not succeed.
@@ -111,13 +115,13 @@ mod tests {
 
     const ME: BackupId = BackupId(1);
 
-    fn held(by: u64, renewals: u64) -> Lease {
-        Lease { holder: Some(BackupId(by)), renewals, committed: None }
+    fn held(by: u64, renewals: u64) -> BucketLock {
+        BucketLock { holder: Some(BackupId(by)), renewals, committed: None }
     }
 
     #[test]
-    fn a_free_or_own_lease_is_taken_at_once() {
-        assert_eq!(Contender::new(ME).step(Micros(0), &Lease::default()), Claim::Take(held(1, 1)));
+    fn a_free_or_own_lock_is_taken_at_once() {
+        assert_eq!(Contender::new(ME).step(Micros(0), &BucketLock::default()), Claim::Take(held(1, 1)));
         assert_eq!(Contender::new(ME).step(Micros(0), &held(1, 1)), Claim::Take(held(1, 2)));
     }
 
@@ -131,19 +135,19 @@ mod tests {
     }
 
     #[test]
-    fn an_unchanged_lease_is_taken_over_with_its_manifest() {
+    fn an_unchanged_lock_is_taken_over_with_its_manifest() {
         let committed = Some(Manifest::open(include_bytes!("../tests/golden/manifest.json")).unwrap());
-        let found = Lease { committed: committed.clone(), ..held(2, 7) };
+        let found = BucketLock { committed: committed.clone(), ..held(2, 7) };
         let mut contender = Contender::new(ME);
         assert_eq!(contender.step(Micros(5), &found), Claim::Wait);
         assert_eq!(contender.step(DURATION, &found), Claim::Wait);
-        assert_eq!(contender.step(DURATION + Micros(5), &found), Claim::Take(Lease { committed, ..held(1, 8) }));
+        assert_eq!(contender.step(DURATION + Micros(5), &found), Claim::Take(BucketLock { committed, ..held(1, 8) }));
     }
 
     #[test]
     fn the_stored_form_is_pinned() {
         let pinned = br#"{"holder":"0000000000000002","renewals":7,"committed":null}"#;
         assert_eq!(held(2, 7).encode(), pinned);
-        assert_eq!(Lease::decode(pinned), Some(held(2, 7)));
+        assert_eq!(BucketLock::decode(pinned), Some(held(2, 7)));
     }
 }
