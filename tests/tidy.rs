@@ -34,7 +34,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("transport", &["protocol", "auth", "tls"]),
     ("client", &["protocol", "cql_wire", "auth", "tls", "cql_txn", "quorum_protocol", "hardened_client"]),
     ("client_args", &["client", "files"]),
-    ("cql_shell", &["protocol", "client", "client_args", "cql_schema", "cql_value"]),
+    ("cql_shell", &["protocol", "client", "client_args", "cql_schema", "cql_syntax", "cql_value"]),
     ("import", &["access", "client", "client_args", "cql_txn", "files"]),
     ("operator", &["protocol", "auth", "files", "quorum", "client", "client_args", "settings", "node"]),
     (

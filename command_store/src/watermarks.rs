@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 pub(crate) const ADMISSION_RECORD: Status = Status::PreAccepted;
 pub(crate) const GC_RECORD: Status = Status::Applied;
 const READ_RECORD: Status = Status::PreApplied;
-/// Tags the journal record of the vote floor, which covers all ranges. It needs cluster version 3.
+/// Tags the journal record of the vote floor, which covers all ranges.
 pub(crate) const VOTE_RECORD: Status = Status::Committed;
-/// Tags the record of shards that a rebuild has started empty. It needs cluster version 6.
+/// Tags the record of shards that a rebuild has started empty.
 const LOSS_RECORD: Status = Status::Invalidated;
 
 /// The watermarks of one range.
@@ -293,7 +293,7 @@ pub fn rejecting(node: NodeId, ranges: &[Range], bound: Hlc) -> (TxnId, CommandD
     (record_id(node, bound), diff(ranges, bound, ADMISSION_RECORD))
 }
 
-/// The journal record of the `ranges` that a rebuild with `bound` has started empty. It needs cluster version 6.
+/// The journal record of the `ranges` that a rebuild with `bound` has started empty.
 pub fn lost(node: NodeId, ranges: &[Range], bound: Hlc) -> (TxnId, CommandDiff) {
     (record_id(node, bound), diff(ranges, bound, LOSS_RECORD))
 }

@@ -4,7 +4,7 @@
 //! partitions may have an equal share of that as data, and its result and writes may have all of it. A plan that needs
 //! more has no effect, and its coordinator runs it again with a larger allowance.
 //!
-//! These rules decide outcomes, so they are part of the plan format. They need cluster version 4.
+//! These rules decide outcomes, so they are part of the plan format.
 
 use crate::{BodyKind, PLAN_ALLOWANCE, result};
 use cql_value::error::{At, Error};

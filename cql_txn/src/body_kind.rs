@@ -17,21 +17,21 @@ pub enum BodyKind {
     Once = 4,
     /// A [`crate::roles::Command`].
     Roles = 5,
-    /// A plan that only reads, with the index lookup that narrows its reads. It needs cluster version 3.
+    /// A plan that only reads, with the index lookup that narrows its reads.
     Indexed = 6,
-    /// The range read of a vector search, which is never a transaction. It needs cluster version 3.
+    /// The range read of a vector search, which is never a transaction.
     Ranked = 7,
-    /// A transaction on a [`crate::register`], whose result has the same kind. It needs cluster version 3.
+    /// A transaction on a [`crate::register`], whose result has the same kind.
     Register = 8,
-    /// A [`crate::by_timestamp::late_write`]. It needs cluster version 3.
+    /// A [`crate::by_timestamp::late_write`].
     LateWrite = 9,
-    /// A [`crate::by_timestamp::Receipt::copy`]. It needs cluster version 4.
+    /// A [`crate::by_timestamp::Receipt::copy`].
     BatchCopy = 10,
-    /// A [`crate::program`]. It needs cluster version 4.
+    /// A [`crate::program`].
     Program = 11,
-    /// The range read of a SELECT with GROUP BY, which is never a transaction. It needs cluster version 6.
+    /// The range read of a SELECT with GROUP BY, which is never a transaction.
     Grouped = 12,
-    /// A [`crate::mode_change::Batch`]. It needs cluster version 3.
+    /// A [`crate::mode_change::Batch`].
     ModeCopy = 28,
     /// The bodies of the members of a [`bundle`].
     Bundle = bundle::KIND,

@@ -22,7 +22,7 @@ use cql_syntax::ast::{Comparison, IndexTarget};
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::{components, partition_component};
 use protocol::message::IndexLookup;
-use protocol::{Blob, Bytes, ClusterVersion, Key, TableId};
+use protocol::{Blob, Bytes, Key, TableId};
 
 /// The first `most` terms of one entry of a partition.
 pub(crate) fn terms(definition: &Definition, key: &Key, name: &[u8], value: &[u8], most: usize) -> Vec<Vec<u8>> {
@@ -67,19 +67,17 @@ pub(crate) struct RowTerms {
 }
 
 impl RowTerms {
-    /// `plan` with those of the `lookups` that the replicas understand.
-    pub(crate) fn attach(lookups: &[IndexLookup], plan: Blob, version: ClusterVersion) -> Blob {
-        let Some(first) = lookups.first().filter(|_| version >= ClusterVersion::V3) else { return plan };
+    /// `plan` with the `lookups` that find its rows.
+    pub(crate) fn attach(lookups: &[IndexLookup], plan: Blob) -> Blob {
+        let Some(first) = lookups.first() else { return plan };
         let mut bytes = Vec::new();
-        if first.is_one_term() && (lookups.len() == 1 || version < ClusterVersion::V6) {
+        if first.is_one_term() && lookups.len() == 1 {
             bytes.extend(first.id.0.to_be_bytes());
             put_bytes(&mut bytes, &first.definition);
             put_bytes(&mut bytes, &first.start);
-        } else if version >= ClusterVersion::V6 {
+        } else {
             bytes.extend(SEVERAL.to_be_bytes());
             put_bytes(&mut bytes, &rmp_serde::to_vec(lookups).expect("encoding into a vector cannot fail"));
-        } else {
-            return plan;
         }
         bytes.extend_from_slice(&plan.bytes);
         Blob { kind: BodyKind::Indexed.tag(), version: plan.version, bytes: bytes.into() }
@@ -187,12 +185,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_of_terms_is_pinned_and_waits_for_cluster_version_6() {
+    fn a_range_of_terms_is_pinned() {
         let range =
             IndexLookup { id: TableId(5), definition: Bytes::copy_of(b"d"), start: Bytes::copy_of(b"a"), end: None };
         let plan = Blob { kind: BodyKind::Plan.tag(), version: 2, bytes: Bytes::copy_of(b"plan") };
-        let attach = |version| RowTerms::attach(std::slice::from_ref(&range), plan.clone(), version);
-        assert_eq!(attach(ClusterVersion::V5), plan);
-        assert_eq!(&*attach(ClusterVersion::V6).bytes, b"\xff\xff\xff\xff\x0a\x91\x94\x05\xc4\x01d\xc4\x01a\xc0plan");
+        assert_eq!(
+            &*RowTerms::attach(&[range], plan).bytes,
+            b"\xff\xff\xff\xff\x0a\x91\x94\x05\xc4\x01d\xc4\x01a\xc0plan"
+        );
     }
 }

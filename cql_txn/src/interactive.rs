@@ -1,4 +1,4 @@
-//! Interactive transactions, which are optimistic and hold nothing on a node. They need cluster version 4.
+//! Interactive transactions, which are optimistic and hold nothing on a node.
 //!
 //! The client carries a [`Transaction`] from each response to its next request. It has the statements so far, and a
 //! digest of each result that the client has seen. COMMIT is one [`Program`] that runs them all again, and writes only if
@@ -22,7 +22,7 @@ use cql_schema::{Schema, Storage, decode_exactly};
 use cql_value::error::{At, Error};
 use dry_run::Times;
 use index::Index;
-use protocol::{Blob, Bytes, ClusterVersion, TableId};
+use protocol::{Blob, Bytes, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub const CONFLICT: &str = "transaction conflict: another transaction has change
 pub const STATE_BYTES_MAX: usize = 4 << 20;
 const STATEMENTS_MAX: usize = 4096;
 const FORMAT: u8 = 1;
-/// The format of a state with an [`Index`], which needs cluster version 5.
+/// The format of a state with an [`Index`].
 const INDEXED_FORMAT: u8 = 2;
 
 /// The text of a statement, and the keyspace of its unqualified names.
@@ -58,7 +58,7 @@ struct Recorded {
     /// The time and random bytes that give `now()` and `uuid()` the same values in every run.
     moment: Option<(u64, [u8; 16])>,
     digest: Option<[u8; 16]>,
-    /// Whether its result may lack the latest writes. It needs cluster version 6.
+    /// Whether its result may lack the latest writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_near: bool,
 }
@@ -143,11 +143,10 @@ impl Recorded {
         }
         let values = self.values(prepared.variables().len()).ok_or_else(damaged)?;
         let moment = self.moment.map(|(micros, random)| Moment { micros, random });
-        let version = prepared.version().max(ClusterVersion::V4);
+        let version = prepared.version();
         let mut bound = prepared.bind_step(&values, moment.as_ref(), context.schema, version, context.bytes_max)?;
         context.bytes_max = context.bytes_max.saturating_sub(bound.body.bytes.len());
-        let mut program =
-            bound.program.take().map_or_else(|| prepared.program(&bound, Vec::new()).at(version), |program| *program);
+        let mut program = bound.program.take().map_or_else(|| prepared.program(&bound, Vec::new()), |program| *program);
         if self.digest.is_none() {
             program.warnings = bound.warnings;
         }

@@ -85,7 +85,7 @@ pub mod by_timestamp {
     pub use crate::template::partition_plans;
 }
 
-/// What the change of a table from `'off'` to `'full'` needs of the language. It requires cluster version 3.
+/// What the change of a table from `'off'` to `'full'` needs of the language.
 pub mod mode_change {
     pub use crate::result::with_warning;
     pub use crate::row::{Batch, Converter};
@@ -100,21 +100,20 @@ pub const BLOB_RESULT: u8 = 2;
 /// The first format version of every blob kind.
 pub const BLOB_VERSION: u8 = 1;
 
-/// Version of a plan, with or without a request id, that needs [`protocol::ClusterVersion::V2`].
+/// Version of a plan, with or without a request id, that has a header.
 pub const PLAN_VERSION_2: u8 = 2;
 
-/// Version of the body of a [`by_timestamp::Receipt::replay`]. It needs [`protocol::ClusterVersion::V4`].
+/// Version of the body of a [`by_timestamp::Receipt::replay`].
 pub const LATE_WRITE_VERSION_2: u8 = 2;
 
-/// Flag in the version of a plan whose work is limited. It needs [`protocol::ClusterVersion::V3`].
+/// Flag in the version of a plan whose work is limited.
 pub const PLAN_METERED: u8 = 0x80;
 
-/// Flag in the version of a plan to which [`protocol::SizeLimits::LARGE`] applies. It needs
-/// [`protocol::ClusterVersion::V3`].
+/// Flag in the version of a plan to which [`protocol::SizeLimits::LARGE`] applies.
 pub const PLAN_LARGE: u8 = 0x40;
 
-/// Flag in the version of a plan whose writes replicas keep for the feed. It needs [`protocol::ClusterVersion::V3`].
+/// Flag in the version of a plan whose writes replicas keep for the feed.
 pub const PLAN_CAPTURED: u8 = 0x20;
 
-/// The bits in the version of a plan that hold its [`Allowance`]. They need [`protocol::ClusterVersion::V4`].
+/// The bits in the version of a plan that hold its [`Allowance`].
 pub const PLAN_ALLOWANCE: u8 = 0x18;

@@ -1,5 +1,4 @@
-//! Lets the replicas of a quorum table leave out the rows and the columns that a SELECT does not need. It requires cluster
-//! version 6.
+//! Lets the replicas of a quorum table leave out the rows and the columns that a SELECT does not need.
 //!
 //! What one replica leaves out may overrule what another returns. A narrowed row is therefore used only if all replicas of
 //! the read have returned the same. The coordinator reads any other row again, whole.

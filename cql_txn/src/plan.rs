@@ -23,7 +23,7 @@
 //! ```text
 //! header     flags u8, 1 = BEGIN TRANSACTION, 2 = a [`Logic`] in MessagePack follows the writes |
 //!            for each table: ids of dropped columns u16*
-//!            with the flag 4, which needs cluster version 3: length | constraints in MessagePack
+//!            with the flag 4: length | constraints in MessagePack
 //! read       the backwards byte also holds the read mode, shifted left by one; columns may be clustering columns
 //!            if its top bit is set, a byte budget follows it; a column with both top bits is fetched as cells
 //! write      times u8, 4 = gc_grace_seconds u32; 8 = keep deletions, which needs cluster version 3
@@ -89,9 +89,9 @@ pub(crate) struct Header {
     pub(crate) is_transaction: bool,
     /// For each table, the sorted ids of its dropped columns. Their cells do not keep a row alive.
     pub(crate) dropped: Vec<Vec<u16>>,
-    /// The constraints of the tables that the plan writes. They need cluster version 3.
+    /// The constraints of the tables that the plan writes.
     pub(crate) checks: Vec<Check>,
-    /// Whether it is a SELECT whose quorum table has a collection that it does not use. It needs cluster version 6.
+    /// Whether it is a SELECT whose quorum table has a collection that it does not use.
     pub(crate) omits_columns: bool,
 }
 
@@ -299,7 +299,7 @@ pub(crate) struct PageLimit {
     pub(crate) bytes: u32,
     /// Whether the reads cover the whole statement, so that a result that fits is returned as an ordinary row set.
     pub(crate) may_complete: bool,
-    /// Whether the result says how many rows were read. It needs cluster version 6.
+    /// Whether the result says how many rows were read.
     pub(crate) counts_rows: bool,
 }
 
@@ -340,8 +340,7 @@ pub(crate) struct PlanWrite<'a> {
     pub(crate) assignments: Vec<Assigned<'a>>,
 }
 
-/// The values of [`PlanWrite::ttl`] that are seconds since 1970: the years 1990 to 2089. All exceed the longest TTL. They
-/// need cluster version 3.
+/// The values of [`PlanWrite::ttl`] that are seconds since 1970: the years 1990 to 2089. All exceed the longest TTL.
 pub(crate) const EXPIRIES: std::ops::Range<u32> = 631_152_000..3_786_912_000;
 
 impl PlanWrite<'_> {

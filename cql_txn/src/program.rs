@@ -1,4 +1,4 @@
-//! Programs: transactions that find out during their execution which rows they need. They need cluster version 4.
+//! Programs: transactions that find out during their execution which rows they need.
 //!
 //! Accord needs the keys of a transaction in advance. A program therefore declares a *footprint*, which is a guess of
 //! its partitions and of the rows that it reads in them. Replicas return copies of those rows. The execution runs
@@ -55,7 +55,7 @@ use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::Error;
 use fetch::{Fetch, Footprint};
 use protocol::bundle::Bundling;
-use protocol::{Blob, Bytes, ClusterVersion, Key, Semantics, TableId, TxnKind, invariant, paranoid};
+use protocol::{Blob, Bytes, Key, Semantics, TableId, TxnKind, invariant, paranoid};
 use serde::{Deserialize, Serialize};
 
 /// A program with more uses of stored values may take long although it is small, so it joins no bundle.
@@ -100,8 +100,7 @@ pub(crate) struct Work {
     pub(crate) returns_last: bool,
     /// See [`crate::PLAN_CAPTURED`].
     pub(crate) is_captured: bool,
-    /// Whether it fetches only the columns that it needs, and writes only changed cells to views. That needs cluster
-    /// version 5.
+    /// Whether it fetches only the columns that it needs, and writes only changed cells to views.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_selective: bool,
     /// Whether it does without the large values that it deletes; see `maintain/abridged.rs`. It is selective then.
@@ -116,7 +115,7 @@ pub(crate) enum Step {
     Native(Vec<Key>),
     /// Copies these rows of a base table into its views.
     Fill(Vec<(Key, fetch::Rows)>),
-    /// Copies a [`fetch::Piece`] of the row with this name into its view. It needs cluster version 5.
+    /// Copies a [`fetch::Piece`] of the row with this name into its view.
     FillPiece(Key, Bytes, CellPosition),
 }
 
@@ -158,7 +157,7 @@ impl Program {
             commits: kind == TxnKind::Write,
             returns_last: true,
             is_captured,
-            is_selective: false,
+            is_selective: true,
             is_abridged: false,
         };
         Self { work, ..Self::default() }
@@ -176,15 +175,10 @@ impl Program {
             views_and_images,
             commits: true,
             returns_last: true,
+            is_selective: true,
             ..Work::default()
         };
         Ok(Some(Self { work, native: Some(body.clone()), ..Self::default() }))
-    }
-
-    /// The program in the newest format that a cluster at `version` can run.
-    pub fn at(mut self, version: ClusterVersion) -> Self {
-        self.work.is_selective = version >= ClusterVersion::V5;
-        self
     }
 
     /// Read or Write.

@@ -31,7 +31,7 @@ use crate::template::{PLAN_BYTES_MAX, PageRead};
 use access::Choice;
 use cql_schema::{Schema, Storage};
 use cql_value::error::Error;
-use pace::{LISTED_MAX, Pace};
+use pace::Pace;
 use page::{Inside, PagingState, Position};
 use protocol::message::{KeysListed, ListKeys};
 use protocol::{Blob, ClusterVersion, Key, Range, SizeLimits, TableId};
@@ -210,9 +210,8 @@ impl Scan {
         } else if let Some(step) = self.next_taking() {
             return Ok(step);
         } else if let Some(range) = self.range.filter(|_| self.keys.is_empty()) {
-            let is_v2 = self.version >= ClusterVersion::V2;
-            let most = if is_v2 { self.pace.listing(self.rows.len(), wanted) } else { LISTED_MAX } as u32;
-            if self.version >= ClusterVersion::V3 && prepared.storage() != Storage::Hardened {
+            let most = self.pace.listing(self.rows.len(), wanted) as u32;
+            if prepared.storage() != Storage::Hardened {
                 return self.read_ranges(prepared, range, most);
             }
             return Ok(ScanStep::List(ListKeys {
@@ -242,21 +241,12 @@ impl Scan {
             rows: self.page_size.filter(|_| may_complete).unwrap_or(u32::MAX),
             bytes: bytes as u32,
             may_complete,
-            counts_rows: self.version >= ClusterVersion::V6,
+            counts_rows: true,
         };
         let left = self.left.filter(|_| !self.gathers());
         let keys = self.keys.make_contiguous();
         let bytes_max = self.attempt_bytes_max;
-        let read = PageRead {
-            keys,
-            after: None,
-            left,
-            partition_left: self.per_partition,
-            budget,
-            page,
-            bytes_max,
-            version: self.version,
-        };
+        let read = PageRead { keys, after: None, left, partition_left: self.per_partition, budget, page, bytes_max };
         let mut bound = prepared.bind_page(&self.values.get(), &read)?;
         bound.projection = self.projection.clone().map(Box::new);
         Ok(bound)
@@ -265,9 +255,6 @@ impl Scan {
     /// One read for each partition in `asked`.
     fn reads(&self, prepared: &Prepared) -> Result<Vec<Bound>, Error> {
         let (values, keys) = (self.values.get(), self.asked.iter().map(std::slice::from_ref));
-        if self.version < ClusterVersion::V2 {
-            return keys.map(|keys| prepared.bind_found(&values, keys, self.version, PLAN_BYTES_MAX)).collect();
-        }
         keys.map(|key| prepared.bind_page(&values, &self.page_read(prepared, key, self.asked.len(), usize::MAX)))
             .collect()
     }
@@ -290,7 +277,7 @@ impl Scan {
             // A row takes more bytes in a response than in the data that a replica reads.
             bytes: (4 * budget).min(PAGE_BYTES + PAGE_BYTES / 4) as u32,
             may_complete: false,
-            counts_rows: self.version >= ClusterVersion::V6,
+            counts_rows: true,
         };
         PageRead {
             keys,
@@ -300,7 +287,6 @@ impl Scan {
             budget: budget as u32,
             page,
             bytes_max: PLAN_BYTES_MAX,
-            version: self.version,
         }
     }
 
@@ -350,7 +336,6 @@ impl Scan {
             projection.next_read();
         }
         match outcome {
-            Outcome::Rows(rows) => self.take_partition(key, rows),
             Outcome::Partial(Partial { mut portions, .. }) => {
                 let portion = portions.pop().ok_or_else(unexpected)?;
                 self.pace.record_read(portion.rows.len(), portion.rows().count(), portion.resume.is_some());
@@ -417,23 +402,6 @@ impl Scan {
         Ok(())
     }
 
-    /// Takes the result of a version 1 plan, which covers a whole partition.
-    fn take_partition(&mut self, key: Key, mut rows: Vec<Row>) -> Result<(), Error> {
-        let size = |rows: &[Row]| rows.iter().flatten().map(|value| response_size(value.as_deref())).sum();
-        self.pace.record_read(size(&rows), 1, false);
-        self.position = Some(Position { key, inside: None });
-        if let Some(combined) = &mut self.combined {
-            return rows.into_iter().try_for_each(|row| combined.take_partition(row));
-        }
-        if let Some(left) = &mut self.left {
-            rows.truncate(*left as usize);
-            *left -= rows.len() as u32;
-        }
-        self.bytes += size(&rows);
-        self.rows.append(&mut rows);
-        Ok(())
-    }
-
     fn inside(&self) -> Option<&Inside> {
         self.position.as_ref()?.inside.as_ref()
     }
@@ -486,13 +454,12 @@ impl Scan {
 
     /// A full page has a paging state even if no row follows, because some clients go on until a page is short.
     fn fills_page(&self, rows: usize) -> bool {
-        self.version >= ClusterVersion::V2 && self.page_size.is_some_and(|size| rows == size as usize)
+        self.page_size.is_some_and(|size| rows == size as usize)
     }
 
     fn paging_state(&self, prepared: &Prepared, text: &str, position: Position, left: Option<u32>) -> Vec<u8> {
         let values = &self.values.get()[..prepared.variables().len()];
-        let fingerprint = (self.version >= ClusterVersion::V2)
-            .then(|| page::fingerprint(prepared, text, self.table, values, self.version));
+        let fingerprint = Some(page::fingerprint(prepared, text, self.table, values, self.version));
         PagingState { fingerprint, left: left.unwrap_or(u32::MAX), position }.encode()
     }
 }

@@ -12,7 +12,6 @@ mod size;
 mod slices;
 mod source;
 mod stored;
-mod version;
 mod write;
 
 pub(crate) use condition::{AppliedUse, ConditionUse, Expectation, TestUse, compared_with_null};
@@ -26,7 +25,6 @@ pub(crate) use size::PLAN_BYTES_MAX;
 pub use size::is_plan_too_large;
 pub use source::Value;
 pub(crate) use source::{Choices, KEY_MAX, KeyPart, Source};
-pub(crate) use version::Versions;
 pub(crate) use write::{AssignmentUse, OperandUse, Times, WriteUse, ttl_of};
 
 use crate::BodyKind;
@@ -73,7 +71,8 @@ pub(crate) struct Template {
     pub(crate) is_logged: bool,
     /// How many entries of `partitions` and `reads` belong to LET and SELECT. The rest belong to the writes.
     pub(crate) own: (usize, usize),
-    pub(crate) versions: Versions,
+    /// Present if the statement needs a version 2 plan.
+    pub(crate) header: Option<Header>,
     pub(crate) caveats: Caveats,
     /// Set if the statement is valid only in an interactive transaction.
     pub(crate) error_alone: Option<Error>,
@@ -209,17 +208,11 @@ pub(crate) struct ItemUse {
 /// The state of one binding: the values, and where each template entry ended up in the plan.
 struct Filling<'f> {
     values: &'f [Value<'f>],
-    /// Whether the cluster is at version 2, where bound values are validated as in Cassandra.
-    is_strict: bool,
     /// Whether a version 2 plan is being built.
     is_v2: bool,
-    /// Whether the cluster is at version 3, where a plan leaves out a read that repeats another.
-    shares_reads: bool,
-    /// Whether all who read the tables know empty values: nodes at version 3, but not the clients of hardened tables.
+    /// Whether values, elements and fields may be empty. The clients of hardened tables do not know such values.
     takes_empty: bool,
-    /// The same for empty elements and fields, which need version 4.
-    takes_empty_parts: bool,
-    /// Whether a write may have `keeps_overwrites`, which needs version 4.
+    /// Whether a write may have `keeps_overwrites`.
     keeps_overwrites: bool,
     /// For each [`PartitionUse`], the indices of its keys, ordered by partition key value.
     key_indices: Vec<expand::KeyIndices>,
@@ -245,10 +238,8 @@ impl Template {
         bytes_max: usize,
     ) -> Result<FilledPlan, Error> {
         if self.writes_nothing(values)? {
-            if version >= ClusterVersion::V2 {
-                // A null or empty partition key is an error even if no row is selected.
-                expand::keys(self, values, found)?;
-            }
+            // A null or empty partition key is an error even if no row is selected.
+            expand::keys(self, values, found)?;
             return self.without_writes().fill(values, found, version, bytes_max);
         }
         let (keys, key_indices) = expand::keys(self, values, found)?;
@@ -256,19 +247,17 @@ impl Template {
             let at = self.writes.first().map_or(At::NOWHERE, |write| write.at);
             return Err(Error::invalid(at, "a batch with IF must stay within one partition of one table"));
         }
-        let is_strict = version >= ClusterVersion::V2;
-        let header = self.versions.header.as_ref().filter(|_| is_strict).map(Cow::Borrowed);
+        let header = self.header.as_ref().map(Cow::Borrowed);
         let has_hardened = self.tables.iter().any(|table| table.storage == cql_schema::Storage::Hardened);
         let mut filling = Filling {
             values,
-            is_strict,
             is_v2: header.is_some(),
-            shares_reads: version >= ClusterVersion::V3,
-            takes_empty: version >= ClusterVersion::V3 && !has_hardened,
-            takes_empty_parts: version >= ClusterVersion::V4 && !has_hardened,
+            takes_empty: !has_hardened,
             // A quorum table keeps its deletions once its mode has changed.
-            keeps_overwrites: version >= ClusterVersion::V4
-                && self.tables.iter().any(|of| of.keeps_deletions || of.storage == cql_schema::Storage::Quorum),
+            keeps_overwrites: self
+                .tables
+                .iter()
+                .any(|of| of.keeps_deletions || of.storage == cql_schema::Storage::Quorum),
             key_indices,
             first_reads: Vec::with_capacity(self.reads.len()),
             size: PlanSize::new(bytes_max),
@@ -291,19 +280,14 @@ impl Template {
         if filling.is_v2 {
             let table_of = |key: usize| &self.tables[self.table_of(&keys[key])];
             stored::add_reads(&mut reads, &mut writes, table_of);
-            if version >= ClusterVersion::V5 {
-                stored::add_row_write_times(&mut reads, &writes, table_of);
-            }
-            if version >= ClusterVersion::V6 {
-                stored::mark_renewals(&mut writes, table_of);
-            }
+            stored::add_row_write_times(&mut reads, &writes, table_of);
+            stored::mark_renewals(&mut writes, table_of);
             if version >= ClusterVersion::V7 {
                 stored::mark_retentions(&mut writes, table_of);
             }
         }
         // A tie matters only beside a write without a timestamp, which need not beat the stored data.
-        if filling.is_v2 && version >= ClusterVersion::V5 && !has_hardened && writes.iter().any(|of| of.shown.is_none())
-        {
+        if filling.is_v2 && !has_hardened && writes.iter().any(|of| of.shown.is_none()) {
             for write in &mut writes {
                 write.wins_ties = write.shown.is_some();
             }
@@ -319,7 +303,7 @@ impl Template {
             writes,
         };
         let bytes = steps.encode(&self.encoded_tables).into();
-        let body = Blob { kind: BodyKind::Plan.tag(), version: self.body_version(&steps, version), bytes };
+        let body = Blob { kind: BodyKind::Plan.tag(), version: self.body_version(&steps), bytes };
         drop(steps);
         let mut derived = Vec::new();
         for key in &self.derived {
@@ -346,9 +330,9 @@ impl Template {
     }
 
     /// Only Accord executes a plan on several nodes, or again after a restart.
-    fn body_version(&self, steps: &Steps<'_>, cluster: ClusterVersion) -> u8 {
+    fn body_version(&self, steps: &Steps<'_>) -> u8 {
         let is_replicated = self.tables.iter().all(|table| table.storage == cql_schema::Storage::Accord);
-        if cluster < ClusterVersion::V3 || !is_replicated {
+        if !is_replicated {
             return steps.version();
         }
         let is_captured = self.tables.iter().any(|table| table.is_captured);
@@ -377,7 +361,7 @@ impl Template {
             partitions: self.partitions[..partitions].to_vec(),
             reads: self.reads[..reads].to_vec(),
             returning: self.returning.clone(),
-            versions: self.versions.clone(),
+            header: self.header.clone(),
             logic: self.logic.without_writes(),
             derived: self.derived.iter().filter(|key| key.partition < partitions).cloned().collect(),
             ..Self::default()

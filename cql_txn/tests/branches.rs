@@ -175,8 +175,6 @@ fn the_result_numbers_the_branches_that_ran() {
     ] {
         let mut world = world();
         assert_eq!(world.ok(&txn(&body)).branches, expected, "{body}");
-        world.version = protocol::ClusterVersion::V2;
-        assert_eq!(world.ok(&txn(&body)).branches, None, "{body}");
     }
     assert_eq!(world().ok("UPDATE t SET v = 1 WHERE p = 1 IF v = 10").branches, None);
 }

@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use cql_txn::{Allowance, CqlSemantics, Once, Outcome, PLAN_METERED, Value};
-use protocol::{ClusterVersion, Semantics};
+use protocol::Semantics;
 
 const LARGE: usize = 1_500_000;
 
@@ -29,6 +29,13 @@ fn transaction(body: &str) -> String {
     format!("BEGIN TRANSACTION LET a = (SELECT * FROM t WHERE p = 7 AND c = 0); {body} COMMIT TRANSACTION")
 }
 
+/// Runs a plan as the first two releases have sent it, which a journal may still hold.
+fn run_without_flags(world: &mut World, text: &str) -> Outcome {
+    let mut bound = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap();
+    bound.body.version &= !(cql_txn::PLAN_LARGE | PLAN_METERED);
+    world.run_bound(&bound).unwrap().outcome
+}
+
 #[test]
 fn an_outcome_that_repeats_a_large_value_is_refused_and_writes_nothing() {
     let update = "UPDATE t SET v = 1 WHERE p = 7 AND c = 0;";
@@ -43,14 +50,13 @@ fn an_outcome_that_repeats_a_large_value_is_refused_and_writes_nothing() {
     ];
     let mut world = with_large_row();
     let before = world.writes.len();
-    // The plans of the earlier versions are those that a release may have left in a journal.
-    for version in [ClusterVersion::V1, ClusterVersion::V2, ClusterVersion::V3] {
-        world.version = version;
-        let limit = if version == ClusterVersion::V3 { "more than the 20971520" } else { "more than the 8388608" };
-        for text in &texts {
-            let message = world.error(text).message;
-            let is_limit = message.contains(limit) || message.contains("units of work");
-            assert!(is_limit, "{version:?} {text:.200}: {message}");
+    for text in &texts {
+        let old = run_without_flags(&mut world, text);
+        let Outcome::Rejected(old) = old else { panic!("{text:.200} gave {old:?}") };
+        for (message, limit) in
+            [(world.error(text).message, "more than the 20971520"), (old.message, "more than the 8388608")]
+        {
+            assert!(message.contains(limit) || message.contains("units of work"), "{text:.200}: {message}");
         }
     }
     assert_eq!(world.writes.len(), before);
@@ -87,15 +93,12 @@ fn a_plan_that_repeats_a_bound_value_is_refused_before_it_is_built() {
 }
 
 #[test]
-fn only_a_plan_with_many_uses_of_stored_values_is_metered_and_only_from_version_3() {
+fn only_a_plan_with_many_uses_of_stored_values_is_metered() {
     let mut world = with_large_row();
-    for (uses, version, is_metered) in
-        [(32, ClusterVersion::V3, false), (33, ClusterVersion::V3, true), (33, ClusterVersion::V2, false)]
-    {
-        world.version = version;
+    for (uses, is_metered) in [(32, false), (33, true)] {
         let text = transaction(&format!("SELECT {};", repeated("a.v", uses, ", ")));
-        let bound = world.prepare(&text).unwrap().bind_at(&[], None, &world.schema(), version).unwrap();
-        assert_eq!(bound.body.version & PLAN_METERED != 0, is_metered, "{uses} uses at {version:?}");
+        let bound = world.prepare(&text).unwrap().bind(&[], &world.schema()).unwrap();
+        assert_eq!(bound.body.version & PLAN_METERED != 0, is_metered, "{uses} uses");
         assert_eq!(CqlSemantics.check_format(&bound.body), Ok(()));
         assert_eq!(world.rows_of(&text), [vec!["0"; uses]]);
     }
@@ -118,8 +121,7 @@ fn a_metered_plan_stops_at_a_pinned_amount_of_work() {
         assert!(world.error(&failing).message.contains("units of work"));
     }
     assert_eq!(world.rows_of("SELECT v FROM t WHERE p = 7 AND c = 0"), [["2"]]);
-    world.version = ClusterVersion::V2;
-    world.ok(&tests(667));
+    assert_eq!(run_without_flags(&mut world, &tests(667)), Outcome::Void);
 }
 
 #[test]
@@ -172,20 +174,16 @@ fn a_batch_may_have_more_markers_than_two_bytes_count() {
 }
 
 #[test]
-fn deep_types_need_cluster_version_3() {
+fn types_nest_up_to_16_levels() {
     let mut world = World::new();
-    world.version = ClusterVersion::V2;
     world.ok("CREATE TYPE u0 (x int)");
     for level in 1..4 {
         world.ok(&format!("CREATE TYPE u{level} (x list<frozen<u{}>>)", level - 1));
     }
     world.ok("CREATE TYPE u4 (y int)");
     let deepen = "ALTER TYPE u4 ADD x list<frozen<u3>>";
-    assert!(world.error(deepen).message.contains("requires cluster version 3"));
     let alter = "ALTER TYPE u0 ADD y frozen<list<int>>";
-    assert_eq!(world.error(alter).message, "with the new field, a type would nest deeper than 8 levels");
 
-    world.version = ClusterVersion::V3;
     world.ok(deepen);
     world.ok(alter);
     world.ok("CREATE TABLE deep (p int PRIMARY KEY, u frozen<u4>)");

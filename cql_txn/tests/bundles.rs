@@ -3,8 +3,8 @@
 use crate::world::World;
 use cql_txn::{Bound, CqlSemantics, Outcome, TxnResult, Value, decode_result};
 use proptest::prelude::*;
+use protocol::Semantics;
 use protocol::bundle::{self, Bundling};
-use protocol::{ClusterVersion, Semantics};
 
 fn world() -> World {
     let mut world = World::new();
@@ -117,8 +117,8 @@ fn payments_and_increments_on_one_row_share_a_bundle() {
 }
 
 #[test]
-fn only_plans_of_cluster_version_3_join_and_only_plain_updates_share_keys() {
-    let mut world = world();
+fn only_plans_join_and_only_plain_updates_share_keys() {
+    let world = world();
     for (text, expected) in [
         ("INSERT INTO t (p, c, v) VALUES (0, 0, 1)", Bundling::Shared),
         ("DELETE FROM t WHERE p = 0 AND c = 0", Bundling::Apart),
@@ -127,12 +127,8 @@ fn only_plans_of_cluster_version_3_join_and_only_plain_updates_share_keys() {
         ("UPDATE t USING TTL 1 SET v = 1 WHERE p = 0 AND c = 0", Bundling::Shared),
         ("DROP TABLE n", Bundling::Never),
     ] {
-        world.version = ClusterVersion::V3;
         assert_eq!(CqlSemantics.bundling(&bind(&world, text).body), expected, "{text}");
-        world.version = ClusterVersion::V2;
-        assert_eq!(CqlSemantics.bundling(&bind(&world, text).body), Bundling::Never, "{text}");
     }
-    world.version = ClusterVersion::V3;
     for (expiry, expected) in [(0, Bundling::Shared), (1_700_000_000, Bundling::Apart)] {
         let text = format!("UPDATE t USING EXPIRY {expiry} SET v = 1 WHERE p = 0 AND c = 0");
         assert_eq!(CqlSemantics.bundling(&bind(&world, &text).body), expected, "{text}");

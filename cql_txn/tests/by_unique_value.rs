@@ -2,7 +2,6 @@
 
 use crate::interactive::Client;
 use crate::world::World;
-use protocol::ClusterVersion;
 
 fn world() -> World {
     let mut world = World::new();
@@ -136,8 +135,6 @@ fn other_forms_are_refused_and_write_nothing() {
     ] {
         assert!(world.error(text).message.contains(why), "{text}");
     }
-    world.version = ClusterVersion::V4;
-    assert!(world.error("DELETE FROM t WHERE email = 'a'").message.contains("cluster version 5"));
     assert_eq!(rows(&mut world), "a 1 b 2");
 }
 

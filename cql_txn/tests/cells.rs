@@ -224,7 +224,7 @@ fn a_row_lives_on_in_the_elements_that_were_not_fetched() {
 #[test]
 fn the_formats_of_cluster_version_5_are_pinned() {
     let mut world = World::with(TABLE, &[INDEX, &format!("UPDATE t SET g = 7, v = 1, s = s + {{1, 2, 3}} {ROW}")]);
-    world.version = ClusterVersion::V5;
+    world.version = ClusterVersion::FLOOR;
     grow(&mut world);
     world.transcript = Some(Vec::new());
     world.build(BY_G);
@@ -286,13 +286,12 @@ impl Draws {
     }
 }
 
-/// Programs of cluster version 4 read and write whole rows, so they tell what the others must do.
+/// A table without views is written by plain plans, so it tells what the programs must do.
 #[test]
-fn random_writes_give_the_same_rows_as_with_whole_copies() {
+fn random_writes_give_the_same_rows_as_without_views() {
     for (seed, views) in (0..).zip([&[BY_G][..], &[BY_G, BY_C]]) {
         let mut draws = Draws(seed << 32);
-        let mut worlds = [World::with(TABLE, views), World::with(TABLE, views)];
-        worlds[0].version = ClusterVersion::V4;
+        let mut worlds = [World::with(TABLE, &[]), World::with(TABLE, views)];
         for second in 10..600 {
             // The two worlds run different numbers of transactions, so their clocks agree only in the second.
             let timestamp = (draws.below(3) == 0).then(|| (second + 2 - draws.below(8)) * 1_000_000 - 500_000);
@@ -308,11 +307,7 @@ fn random_writes_give_the_same_rows_as_with_whole_copies() {
                     seen.extend(texts.iter().map(|text| client.send(world, text).unwrap()));
                     client.send(world, "COMMIT").unwrap();
                 }
-                for rows in
-                    ["t WHERE p = 1", "by_g WHERE g IN (0, 1)", "by_c WHERE c IN (0, 1)"].iter().take(1 + views.len())
-                {
-                    seen.extend(world.rows_of(&format!("SELECT * FROM {rows}")).concat());
-                }
+                seen.extend(world.rows_of("SELECT * FROM t WHERE p = 1").concat());
                 seen
             });
             assert_eq!(whole, selected, "second {second}: {texts:?}");

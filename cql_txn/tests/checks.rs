@@ -2,7 +2,6 @@
 
 use crate::world::World;
 use cql_txn::{Class, Value, by_timestamp};
-use protocol::ClusterVersion;
 
 fn refused(world: &mut World, text: &str, named: &str) {
     let before = world.writes.len();
@@ -174,9 +173,6 @@ fn invalid_constraints_are_refused() {
         refused(&mut world, &format!("CREATE TABLE t (k int PRIMARY KEY, v {definition})"), named);
     }
     refused(&mut world, "CREATE TABLE t (k int NOT NULL PRIMARY KEY)", "never null");
-    world.version = ClusterVersion::V2;
-    refused(&mut world, "CREATE TABLE t (k int PRIMARY KEY, v int NOT NULL)", "cluster version 3");
-    refused(&mut world, "ALTER TABLE accounts ALTER balance CHECK balance > 0", "cluster version 3");
 }
 
 #[test]

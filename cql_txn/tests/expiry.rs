@@ -60,7 +60,7 @@ fn using_expiry_gives_the_same_end_whenever_it_is_written() {
 }
 
 #[test]
-fn using_expiry_refuses_what_is_no_time_and_needs_cluster_version_3() {
+fn using_expiry_refuses_what_is_no_time() {
     let mut world = world();
     let insert = |using: &str| format!("INSERT INTO t (p, c) VALUES (1, 1) USING {using}");
     for (using, reason) in [
@@ -73,8 +73,6 @@ fn using_expiry_refuses_what_is_no_time_and_needs_cluster_version_3() {
     ] {
         assert!(world.error(&insert(using)).message.contains(reason), "{using}");
     }
-    world.version = protocol::ClusterVersion::V2;
-    assert!(world.error(&insert("EXPIRY 1700000000")).message.contains("requires cluster version 3"));
 }
 
 /// A list of ints as [`crate::world::shown`] shows it.
@@ -106,15 +104,6 @@ fn an_edit_writes_only_the_changed_element() {
     world.ok("UPDATE t SET e = e + {-2} WHERE p = 1 AND c = 1");
     assert!(world.writes.last().unwrap().1.len() < 64);
     assert_eq!(world.rows_of("SELECT e[-2], e[-1], e[999] FROM t WHERE p = 1"), [["-2", "-1", "999"]]);
-}
-
-#[test]
-fn a_version_1_plan_edits_a_collection_that_has_element_cells() {
-    let mut world = world();
-    world.ok("UPDATE t SET e = e + {1, 2} WHERE p = 1 AND c = 1");
-    world.version = protocol::ClusterVersion::V1;
-    world.ok("UPDATE t SET e = e - {1} WHERE p = 1 AND c = 1");
-    assert_eq!(world.rows_of("SELECT e FROM t WHERE p = 1"), [[list(&[Some(2)])]]);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use crate::world::World;
 use cql_txn::Class;
-use protocol::ClusterVersion;
 
 fn world() -> World {
     let mut world = World::new();
@@ -102,19 +101,14 @@ fn a_duration_in_iso_form_can_be_negative() {
 }
 
 #[test]
-fn a_plan_adds_floats_with_compensation_only_from_cluster_version_5() {
+fn a_plan_adds_floats_with_compensation() {
     let mut world = world();
     world.ok("CREATE TABLE f (k int PRIMARY KEY, l list<float>)");
     world.ok("INSERT INTO f (k, l) VALUES (1, [16777216, 1, 1])");
     let text =
         "BEGIN TRANSACTION LET a = (SELECT l FROM f WHERE k = 1); SELECT collection_sum(a.l); COMMIT TRANSACTION";
-    for (version, function, sum) in [
-        (ClusterVersion::V4, &b"\x81\xa3Sum\xa5Float"[..], 16_777_216f32),
-        (ClusterVersion::V5, b"\x81\xaaFloatTotal\x92\xa5Float\xc2", 16_777_218f32),
-    ] {
-        world.version = version;
-        let body = world.prepare(text).unwrap().bind_at(&[], None, &world.schema(), version).unwrap().body.bytes;
-        assert!(body.windows(function.len()).any(|bytes| bytes == function), "{}", body.escape_ascii());
-        assert_eq!(world.rows_of(text), [[hex::encode(sum.to_be_bytes())]]);
-    }
+    let function = b"\x81\xaaFloatTotal\x92\xa5Float\xc2";
+    let body = world.prepare(text).unwrap().bind(&[], &world.schema()).unwrap().body.bytes;
+    assert!(body.windows(function.len()).any(|bytes| bytes == function), "{}", body.escape_ascii());
+    assert_eq!(world.rows_of(text), [[hex::encode(16_777_218f32.to_be_bytes())]]);
 }

@@ -3,7 +3,7 @@
 use crate::world::{World, shown};
 use cql_txn::interactive::{CONFLICT, Context, Transaction};
 use cql_txn::{Error, Outcome, decode_result};
-use protocol::{Blob, ClusterVersion};
+use protocol::Blob;
 
 /// The state that a client holds, and what a node does with it.
 pub(crate) struct Client {
@@ -34,8 +34,7 @@ impl Client {
     }
 
     fn try_last(&mut self, world: &mut World, transaction: &mut Transaction) -> Result<Option<Blob>, Error> {
-        if let Some(new) = transaction.unindexed(world.schema().version).filter(|_| world.version >= ClusterVersion::V5)
-        {
+        if let Some(new) = transaction.unindexed(world.schema().version) {
             transaction.extend_index(self.bind(world, &new, Transaction::index)?);
             let excerpt = transaction.excerpt();
             let result = self.try_whole(world, &excerpt.transaction);

@@ -79,20 +79,16 @@ fn an_overwrite_of_a_collection_resists_a_late_copy_after_its_elements_have_expi
     expected.ok(&format!("DELETE e FROM t WHERE {ROW}"));
     let resisted = expected.rows_of(READ);
     for overwrite in overwrites {
-        // At version 3, a node of 0.3.0 may execute the same plan, and must compute the same writes.
-        for (version, expected) in [(ClusterVersion::V4, &resisted), (ClusterVersion::V3, &copied)] {
-            let mut world = world(true);
-            world.version = version;
-            world.ok(&overwrite);
-            world.wait(99);
-            world.purge();
-            world.ok(COPY);
-            assert_eq!(&world.rows_of(READ), expected, "{overwrite}");
-            world.wait(2);
-            world.purge();
-            world.ok(COPY);
-            assert_eq!(world.rows_of(READ), copied, "{overwrite}");
-        }
+        let mut world = world(true);
+        world.ok(&overwrite);
+        world.wait(99);
+        world.purge();
+        world.ok(COPY);
+        assert_eq!(world.rows_of(READ), resisted, "{overwrite}");
+        world.wait(2);
+        world.purge();
+        world.ok(COPY);
+        assert_eq!(world.rows_of(READ), copied, "{overwrite}");
     }
 }
 
@@ -185,16 +181,4 @@ fn only_values_in_a_table_without_the_option_are_unguarded() {
     assert_eq!(oldest(true, COPY), None);
     assert_eq!(oldest(false, "DELETE v FROM t USING TIMESTAMP 1 WHERE p = 1 AND c = 1"), None);
     assert_eq!(oldest(false, "INSERT INTO t (p, c) VALUES (1, 1)"), None);
-}
-
-#[test]
-fn the_option_needs_cluster_version_3() {
-    let mut world = World::new();
-    world.version = ClusterVersion::V2;
-    for text in [
-        "CREATE TABLE t (p int PRIMARY KEY) WITH keep_deletions = true",
-        "ALTER TABLE accounts WITH keep_deletions = true",
-    ] {
-        assert!(world.error(text).message.contains("requires cluster version 3"), "{text}");
-    }
 }

@@ -9,6 +9,7 @@ mod cells;
 mod checks;
 mod counters;
 mod damage;
+mod earlier_bodies;
 mod expiry;
 mod functions;
 mod golden;

@@ -3,7 +3,7 @@
 use crate::world::World;
 use cql_txn::mode_change::{Converter, Frozen, ModeChange, plan_part, step_body};
 use cql_txn::{Bound, ChangeKind, CqlSemantics, Outcome, Storage, Table, by_timestamp, decode_result, schema_key};
-use protocol::{Bytes, ClusterVersion, Epoch, Key, MemoryPartition, NodeId, Semantics, Timestamp, Token};
+use protocol::{Bytes, Epoch, Key, MemoryPartition, NodeId, Semantics, Timestamp, Token};
 use std::collections::BTreeMap;
 
 const TABLE: &str = "CREATE TABLE t (p int, c decimal, s int STATIC, v int, e set<int>, l list<int>, m map<int, int>, \
@@ -271,9 +271,6 @@ fn a_step_is_a_compare_and_set_and_the_last_one_changes_the_mode() {
     assert!(world.error("ALTER TABLE t WITH transactional_mode = 'off'").message.contains("cannot be cancelled"));
     let before = table(&world);
     world.ok(ALTER);
-    world.version = ClusterVersion::V2;
-    world.ok(ALTER);
-    world.version = ClusterVersion::V3;
     assert_eq!(table(&world), before, "a repeated ALTER neither restarts nor ends the change");
     world.ok("ALTER TABLE t ADD w int");
     assert!(!world.schema().is_transactional(begun.id));
@@ -388,7 +385,6 @@ fn a_batch_may_name_a_quorum_table_and_a_transactional_one_that_keeps_its_deleti
     world.ok("ALTER TABLE u WITH keep_deletions = true");
     let prepared = world.prepare(batch).unwrap();
     assert_eq!(prepared.storage(), Storage::Quorum);
-    assert!(prepared.check_version(ClusterVersion::V2).is_err());
 }
 
 fn merged(replicas: [&Replica; 2]) -> Replica {

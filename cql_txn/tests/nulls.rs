@@ -97,10 +97,3 @@ fn a_transaction_computes_with_an_empty_value_as_with_null() {
     assert_eq!(world.rows_of("SELECT v, w FROM t WHERE p = 9"), [["null", "null"]]);
     assert!(world.error(&txn("UPDATE t SET s += {a.v} WHERE p = 9")).message.contains("null"));
 }
-
-#[test]
-fn older_nodes_get_no_empty_value() {
-    let mut world = world();
-    world.version = ClusterVersion::V2;
-    assert!(world.error("INSERT INTO t (p, v) VALUES (1, blobAsInt(0x))").message.contains("must have 4 bytes"));
-}

@@ -6,6 +6,8 @@ use proptest::prelude::*;
 use protocol::message::{KeysListed, ListKeys, RangePart, RangeRead};
 use protocol::{Blob, ClusterVersion, Key, Semantics};
 
+const EVERY: i64 = -1;
+
 /// The work that pages took.
 #[derive(Default, Debug)]
 pub(crate) struct Cost {
@@ -20,7 +22,7 @@ pub(crate) struct Pager {
     pub(crate) world: World,
     bytes_max: usize,
     pub(crate) cost: Cost,
-    /// Range reads leave the partitions unread whose tokens have this remainder modulo 4.
+    /// Range reads leave the partitions unread whose tokens have this remainder modulo 4, or [`EVERY`] one.
     pub(crate) unread: Option<i64>,
 }
 
@@ -95,7 +97,9 @@ impl Pager {
         let mut cost = 0;
         while let Some(part) = listed.next() {
             let key = part.last.clone();
-            let is_unread = |key: &Key| Some(key.routing.token.0.rem_euclid(4)) == self.unread;
+            let is_unread = |key: &Key| {
+                self.unread.is_some_and(|unread| [EVERY, key.routing.token.0.rem_euclid(4)].contains(&unread))
+            };
             cost += part.cost;
             self.cost.listed += 1;
             let is_read = !is_unread(&key) && reader.read(&key, &mut &self.world.rows[&key]);
@@ -204,15 +208,10 @@ fn page_bounds() -> impl Strategy<Value = (Option<u32>, usize)> {
 
 fn check(pager: &mut Pager, text: &str, (size, bytes_max): (Option<u32>, usize), expected: &[Row]) {
     pager.bytes_max = bytes_max;
-    let latest = ClusterVersion::LATEST;
-    for (version, unread) in [(ClusterVersion::V2, None), (latest, None), (latest, Some(1)), (latest, Some(2))] {
-        pager.world.version = version;
+    for unread in [Some(EVERY), None, Some(1), Some(2)] {
         pager.unread = unread;
         let pages = pager.pages(text, size);
-        assert!(
-            pages.concat() == expected,
-            "{text} in pages of {size:?} and {bytes_max} bytes, {version:?} {unread:?}"
-        );
+        assert!(pages.concat() == expected, "{text} in pages of {size:?} and {bytes_max} bytes, {unread:?}");
         match size {
             Some(size) => check_bounds(&pages, size as usize, bytes_max),
             None => assert_eq!(pages.len(), 1),
@@ -318,7 +317,7 @@ fn a_select_of_one_row_and_a_transaction_are_not_paged() {
     ] {
         let paging = Paging { page: Page { size: Some(1), state: None }, text, bytes_max: usize::MAX };
         let scan =
-            pager.world.prepare(text).unwrap().scan(&[], None, &pager.world.schema(), paging, ClusterVersion::V2);
+            pager.world.prepare(text).unwrap().scan(&[], None, &pager.world.schema(), paging, ClusterVersion::FLOOR);
         assert_eq!(scan, Ok(None), "{text}");
     }
 }
@@ -327,8 +326,8 @@ fn a_select_of_one_row_and_a_transaction_are_not_paged() {
 fn a_scan_lists_and_reads_each_partition_about_once() {
     let mut pager = Pager::new("ASC");
     (0..1000).for_each(|k| pager.insert([k, 0, 0, 0], 0));
-    for (version, reads) in [(ClusterVersion::V2, 1000), (ClusterVersion::V3, 0)] {
-        pager.world.version = version;
+    for (unread, reads) in [(Some(EVERY), 1000), (None, 0)] {
+        pager.unread = unread;
         pager.cost = Cost::default();
         assert_eq!(pager.pages("SELECT k FROM t", Some(10)).len(), 101, "an empty page follows the full ones");
         assert!(pager.cost.listed <= 1100 && pager.cost.reads == reads, "{:?}", pager.cost);
@@ -353,9 +352,8 @@ fn ranges_return_what_single_reads_return_and_send_only_the_result() {
         ("SELECT k, v + 1 FROM u", 20, 33_000, 1_000_000),
         ("SELECT k FROM u WHERE token(k) > 0 AND token(k) <= 4000000000000000000", 8, 7500, 200_000),
     ] {
-        pager.world.version = ClusterVersion::V2;
+        pager.unread = Some(EVERY);
         let expected = pager.pages(text, Some(5000)).concat();
-        pager.world.version = ClusterVersion::V3;
         for unread in [Some(0), None] {
             pager.unread = unread;
             pager.cost = Cost::default();
@@ -397,18 +395,12 @@ fn a_state_is_valid_only_for_its_statement_values_and_table() {
 }
 
 #[test]
-fn version_1_pages_whole_partitions_and_its_state_survives_the_upgrade() {
+fn a_paging_state_of_the_first_release_still_works() {
     let mut pager = Pager::new("ASC");
     (0..9).for_each(|a| pager.insert([a % 3, a, 0, a], 0));
-    let (text, sums) = ("SELECT a FROM t LIMIT 8", "SELECT count(*), sum(v), max(a), b FROM t");
-    let (all, aggregates) = (pager.pages(text, None).concat(), pager.pages(sums, None));
-    pager.world.version = ClusterVersion::V1;
-    assert_eq!(pager.pages("SELECT a FROM t WHERE k = 1", Some(1)).len(), 1);
-    assert_eq!(pager.pages(text, Some(1)), [&all[..3], &all[3..6], &all[6..]]);
-    assert_eq!(pager.pages(sums, Some(1)), aggregates);
-    let state = pager.state(text, &[], 1);
-    assert_eq!(state, [1, 0, 0, 0, 5, 0, 0, 0, 1]);
-    pager.world.version = ClusterVersion::V2;
+    let text = "SELECT a FROM t LIMIT 8";
+    let all = pager.pages(text, None).concat();
+    let state = [1, 0, 0, 0, 5, 0, 0, 0, 1];
     let page = Page { size: Some(10), state: Some(&state) };
     assert_eq!(pager.page(text, &[], page), Ok(Scanned { rows: all[3..].to_vec(), next: None, warnings: Vec::new() }));
     assert!(pager.page("SELECT a FROM t WHERE k IN (0, 1)", &[], page).is_err());
@@ -421,8 +413,13 @@ fn the_paged_formats_are_pinned() {
     let text = "SELECT v FROM t WHERE k = 1 PER PARTITION LIMIT 7 LIMIT 9";
     let (prepared, schema) = (pager.world.prepare(text).unwrap(), pager.world.schema());
     let paging = Paging { page: Page { size: Some(1), state: None }, text, bytes_max: usize::MAX };
-    let mut scan = prepared.scan(&[], None, &schema, paging, ClusterVersion::V2).unwrap().unwrap();
-    let Ok(ScanStep::Attempt(bound)) = scan.step(&prepared, &schema) else { panic!("no transaction") };
+    let mut scan = prepared.scan(&[], None, &schema, paging, ClusterVersion::FLOOR).unwrap().unwrap();
+    let Ok(ScanStep::Attempt(mut bound)) = scan.step(&prepared, &schema) else { panic!("no transaction") };
+    // The pinned plan lacks only the flag that asks for the number of rows read.
+    let pinned = hex::decode(PLAN).unwrap();
+    let changes = pinned.iter().zip(bound.body.bytes.iter()).map(|(old, new)| old ^ new).filter(|bits| *bits != 0);
+    assert_eq!((pinned.len(), Vec::from_iter(changes)), (bound.body.bytes.len(), vec![2]));
+    bound.body.bytes = pinned.into();
     let (data, result) = pager.world.trace_read(&bound);
     let found = [
         hex::encode(&bound.body.bytes),

@@ -3,7 +3,6 @@
 use crate::world::World;
 use cql_txn::program::{Guesser, Verdict};
 use cql_txn::{Once, Outcome, decode_result};
-use protocol::ClusterVersion;
 
 fn txn(body: &str) -> String {
     format!("BEGIN TRANSACTION LET a = (SELECT * FROM n WHERE id = 1); {body} COMMIT TRANSACTION")
@@ -127,8 +126,6 @@ fn what_cannot_be_derived_is_refused() {
         let error = world.error(&txn(body));
         assert!(error.message.contains(why), "{error}");
     }
-    world.version = ClusterVersion::V3;
-    assert!(world.error(&txn("DELETE FROM n WHERE id = a.next;")).message.contains("cluster version 4"));
 }
 
 /// Row 1 has empty values in `g` and `b`, and row 2 has others.
@@ -176,16 +173,13 @@ fn an_empty_key_is_not_a_null_one() {
 }
 
 #[test]
-fn only_a_program_of_cluster_version_6_has_the_flag_for_an_empty_key() {
+fn a_program_has_the_flag_for_an_empty_key() {
     let mut world = with_empty_values(&view_by("g, p, b"));
     // No bounds, no type of an index, no columns of an index, and the flag. The digest of the statement follows.
     let flagged = [0x90, 0xc0, 0x90, 0xc3, 0xc0];
-    for version in [ClusterVersion::V5, ClusterVersion::V6] {
-        world.version = version;
-        world.transcript = Some(Vec::new());
-        world.ok(&after_first_row("SELECT p FROM v WHERE g = r.g"));
-        let transcript = world.transcript.take().unwrap();
-        let (_, body) = transcript.iter().rfind(|(part, _)| *part == "body").unwrap();
-        assert_eq!(body.windows(flagged.len()).any(|bytes| bytes == flagged), version == ClusterVersion::V6);
-    }
+    world.transcript = Some(Vec::new());
+    world.ok(&after_first_row("SELECT p FROM v WHERE g = r.g"));
+    let transcript = world.transcript.take().unwrap();
+    let (_, body) = transcript.iter().rfind(|(part, _)| *part == "body").unwrap();
+    assert!(body.windows(flagged.len()).any(|bytes| bytes == flagged));
 }

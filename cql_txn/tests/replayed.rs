@@ -17,26 +17,6 @@ fn list(items: &[i32]) -> String {
     format!("{:08x}{items}", items.len() / 16)
 }
 
-#[test]
-fn in_version_1_list_indices_refer_to_the_list_before_the_statement() {
-    for (statement, left) in [
-        ("DELETE l[0], l[1] FROM carts WHERE p = 1 AND q = 1", list(&[3])),
-        ("DELETE l[1], l[0] FROM carts WHERE p = 1 AND q = 1", list(&[3])),
-        ("DELETE l[2], l[0] FROM carts WHERE p = 1 AND q = 1", list(&[2])),
-        ("UPDATE carts SET l[0] = null, l[2] = 9 WHERE p = 1 AND q = 1", list(&[2, 9])),
-        (
-            "BEGIN TRANSACTION LET a = (SELECT * FROM carts WHERE p = 2 AND q = 1); \
-             UPDATE carts SET l[0] = a.n, l[1] = 9 WHERE p = 1 AND q = 1; COMMIT TRANSACTION",
-            list(&[9, 3]),
-        ),
-    ] {
-        let mut world = carts();
-        world.version = protocol::ClusterVersion::V1;
-        world.ok(statement);
-        assert_eq!(world.rows_of("SELECT l FROM carts WHERE p = 1 AND q = 1"), [[left]], "{statement}");
-    }
-}
-
 /// A static column is one cell, however many rows a statement names.
 #[test]
 fn a_static_column_is_changed_once_for_all_rows_of_a_statement() {

@@ -21,7 +21,6 @@ fn two_builders_get_through_a_partition_that_takes_several_reports() {
         let now = Micros::from_secs(5 * step);
         let schema = world.schema();
         let builder = &mut builders[usize::from(schema.version.is_multiple_of(2))];
-        builder.set_cluster_version(world.version);
         let result = match builder.poll(now, &schema, &|_, _, _| true) {
             Some(BuildTask::List(list)) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),
             Some(BuildTask::Transact(bound)) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),

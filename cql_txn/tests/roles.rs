@@ -5,7 +5,7 @@ use cql_txn::roles::{
     self, ADMIN, Actor, Catalog, Command, Need, Permission, Resource, RoleStatement, Secret, roles_key,
 };
 use cql_txn::{Class, CqlSemantics, Outcome, Schema, decode_result, schema_key};
-use protocol::{ClusterVersion, Key, MemoryPartition, RowFormat, SOLE_ENTRY, Semantics, Timestamp, TxnId};
+use protocol::{Key, MemoryPartition, RowFormat, SOLE_ENTRY, Semantics, Timestamp, TxnId};
 use std::collections::BTreeMap;
 
 const KEYSPACE: &str = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
@@ -49,8 +49,12 @@ impl Replica {
         }
         let schema = self.schema();
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, None).unwrap();
-        let version = if self.is_v2 { ClusterVersion::V2 } else { ClusterVersion::LATEST };
-        Command::Ddl(actor, prepared.bind_at(&[], None, &schema, version).unwrap().body)
+        let mut body = prepared.bind(&[], &schema).unwrap().body;
+        if self.is_v2 {
+            // The pinned bodies lack the flag with which the schema logs a statement.
+            body.version &= 0x7f;
+        }
+        Command::Ddl(actor, body)
     }
 
     fn run(&mut self, role: &str, text: &str) -> Result<Outcome, Class> {

@@ -3,7 +3,7 @@
 use crate::paging::Pager;
 use crate::world::World;
 use cql_txn::{Class, CqlSemantics, Page, Storage, Value};
-use protocol::{ClusterVersion, RowFormat};
+use protocol::RowFormat;
 
 fn pager(measure: &str) -> Pager {
     let mut world = World::new();
@@ -175,10 +175,6 @@ fn invalid_searches_and_indexes_are_refused() {
     ] {
         let error = world.error(text);
         assert!(error.class == Class::Invalid && error.message.contains(named), "{text}: {error}");
-    }
-    world.version = ClusterVersion::V2;
-    for text in ["d (w) USING 'sai'", "e (t) USING 'sai' WITH OPTIONS = {'case_sensitive': 'false'}"] {
-        assert!(world.error(&format!("CREATE INDEX ON {text}")).message.contains("cluster version 3"), "{text}");
     }
 }
 

@@ -456,19 +456,6 @@ fn a_stored_constraint_or_view_with_such_a_number_goes_on_working() {
     assert_eq!(world.rows_of("SELECT p FROM w WHERE f = 1e35"), [["1"]]);
 }
 
-#[test]
-fn the_option_and_the_warning_wait_for_cluster_version_6() {
-    let mut world = world_at_v6();
-    world.version = ClusterVersion::V5;
-    assert_fails(&mut world, "ALTER TABLE o WITH strict = true", &["requires cluster version 6"]);
-    assert_fails(&mut world, "CREATE TABLE u (p int PRIMARY KEY) WITH strict = true", &["requires cluster version 6"]);
-    for text in [txn("UPDATE o SET i += 1 WHERE p = 2;"), "SELECT sum(b) FROM o WHERE p IN (2, 3)".to_owned()] {
-        assert_eq!(world.ok(&text).warnings, [""; 0]);
-    }
-    // A node may get the schema before it learns of the version.
-    assert_fails(&mut world, &txn("UPDATE s SET i += 1 WHERE p = 2;"), &["overflow in"]);
-}
-
 /// Every node computes the outcome from these bytes, so neither they nor the texts may change.
 #[test]
 fn the_formats_of_the_rules_are_pinned() {

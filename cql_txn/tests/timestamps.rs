@@ -64,9 +64,8 @@ fn a_deletion_with_a_future_timestamp_does_not_hide_a_write_without_one() {
 }
 
 /// What remains if a batch repeats a write from the future after some `seconds`, beside a `rival` without a timestamp.
-fn after_repeating(version: ClusterVersion, write: &str, seconds: u64, rival: &str) -> Vec<String> {
+fn after_repeating(write: &str, seconds: u64, rival: &str) -> Vec<String> {
     let mut world = world();
-    world.version = version;
     let write = write.replace("FUTURE", "USING TIMESTAMP 4000000000000000");
     world.ok(&write);
     world.wait(seconds);
@@ -87,16 +86,14 @@ fn a_repeated_write_competes_with_its_batch_in_any_second() {
         (insert("FUTURE AND TTL 10"), insert("")),
     ] {
         for seconds in [0, 1] {
-            assert!(after_repeating(ClusterVersion::V5, &write, seconds, &rival).is_empty(), "{write}, {seconds}");
+            assert!(after_repeating(&write, seconds, &rival).is_empty(), "{write}, {seconds}");
         }
-        assert_eq!(after_repeating(ClusterVersion::V4, &write, 0, &rival), ["1"], "0.4.0 may execute {write} too");
     }
 }
 
 /// The values after two writes with one timestamp and one `life`, of which the second has the smaller values.
-fn after_tie(version: ClusterVersion, life: &str, seconds: u64) -> Vec<String> {
+fn after_tie(life: &str, seconds: u64) -> Vec<String> {
     let mut world = world();
-    world.version = version;
     let using = format!("UPDATE t USING TIMESTAMP 5 AND {life}");
     world.ok("UPDATE t USING TIMESTAMP 1 SET l = [0] WHERE p = 1 AND c = 1");
     for value in [9, 1] {
@@ -111,10 +108,9 @@ fn after_tie(version: ClusterVersion, life: &str, seconds: u64) -> Vec<String> {
 #[test]
 fn the_later_of_two_writes_with_one_timestamp_and_ttl_wins_in_any_second() {
     for seconds in [0, 1, 2] {
-        assert_eq!(after_tie(ClusterVersion::V6, "TTL 10", seconds), ["1"; 4]);
-        assert_eq!(after_tie(ClusterVersion::V6, "EXPIRY 2000000000", seconds), ["9"; 4]);
+        assert_eq!(after_tie("TTL 10", seconds), ["1"; 4]);
+        assert_eq!(after_tie("EXPIRY 2000000000", seconds), ["9"; 4]);
     }
-    assert_eq!(after_tie(ClusterVersion::V5, "TTL 10", 0), ["9"; 4], "0.5.0 may execute it too");
 }
 
 #[test]
@@ -130,22 +126,19 @@ fn a_write_with_a_ttl_still_loses_to_a_longer_one_and_to_a_deletion() {
 }
 
 #[test]
-fn cluster_version_6_adds_one_flag_to_a_write_with_a_timestamp_and_a_ttl() {
+fn the_flags_of_a_write_with_a_timestamp_and_a_ttl_are_pinned() {
     let world = world();
     let prepared = world.prepare("UPDATE t USING TIMESTAMP 5 AND TTL 10 SET v = 1 WHERE p = 1 AND c = 1").unwrap();
     let bind = |version| prepared.bind_at(&[], None, &world.schema(), version).unwrap().body.bytes;
     let times = |flags: u8| [&[flags][..], &5u64.to_be_bytes(), &10u32.to_be_bytes()].concat();
-    for (version, flags) in [(ClusterVersion::V5, 7), (ClusterVersion::V6, 7 | 64)] {
-        assert!(bind(version).windows(13).any(|bytes| bytes == times(flags)), "{version:?}");
-    }
+    assert!(bind(ClusterVersion::FLOOR).windows(13).any(|bytes| bytes == times(7 | 64)));
 }
 
 /// The key of the row that is `stored` as 1.00, after a batch has deleted `rows` and inserted it as 1.0.
-fn key_after_batch(version: ClusterVersion, stored: &str, rows: &str, deleted_at: u8, inserted_at: u8) -> Vec<String> {
+fn key_after_batch(stored: &str, rows: &str, deleted_at: u8, inserted_at: u8) -> Vec<String> {
     let mut world = World::new();
     world.ok("CREATE TABLE d (p int, c decimal, s int STATIC, v int, e set<int>, PRIMARY KEY (p, c)) \
         WITH transactional_mode = 'full'");
-    world.version = version;
     world.ok(stored);
     // Neither a static value nor a tombstone keeps the row alive.
     world.ok("UPDATE d USING TIMESTAMP 9 SET s = 1, e = e - {2} WHERE p = 1 AND c = 1");
@@ -165,10 +158,9 @@ fn a_row_that_outlives_the_deletion_of_a_batch_keeps_the_scale_of_its_key() {
     ] {
         for rows in DELETED {
             for (deleted_at, inserted_at, key) in [(4, 3, "1.00"), (4, 6, "1.00"), (5, 6, "1.0")] {
-                let found = key_after_batch(ClusterVersion::V5, stored, rows, deleted_at, inserted_at);
+                let found = key_after_batch(stored, rows, deleted_at, inserted_at);
                 assert_eq!(found, [key], "{stored}, {rows}, {deleted_at}, {inserted_at}");
             }
-            assert_eq!(key_after_batch(ClusterVersion::V4, stored, rows, 4, 3), ["1.0"], "0.4.0 may execute it too");
         }
     }
 }
@@ -190,15 +182,6 @@ fn a_list_index_counts_the_elements_of_its_statement_even_if_they_lose() {
     world.ok("DELETE FROM t USING TIMESTAMP 9 WHERE p = 1");
     world.ok("UPDATE t USING TIMESTAMP 5 SET l = [1, 2] + l, l[1] = 3 WHERE p = 1 AND c = 1");
     assert!(values(&mut world).is_empty());
-}
-
-#[test]
-fn a_version_1_plan_ignores_the_order_of_timestamps() {
-    let mut world = world();
-    world.version = ClusterVersion::V1;
-    insert(&mut world, 1, 10);
-    insert(&mut world, 2, 9);
-    assert_eq!(values(&mut world), ["2"]);
 }
 
 #[test]

@@ -7,7 +7,6 @@ use crate::version_4::{commit, replayed};
 use crate::world::World;
 use cql_txn::interactive::{CONFLICT, Transaction};
 use cql_txn::{Outcome, Value};
-use protocol::ClusterVersion;
 
 const PINNED: &str = include_str!("golden/version_5.txt");
 
@@ -34,7 +33,6 @@ fn a_released_interactive_state_commits_while_its_read_holds() {
 #[test]
 fn the_hash_of_a_long_unique_key_is_pinned() {
     let mut world = World::new();
-    world.version = ClusterVersion::V5;
     world.ok("CREATE TABLE t (p int PRIMARY KEY, a blob, b blob)");
     world.build("CREATE UNIQUE INDEX long ON t (a, b)");
     let value = Value::Bytes(&[7; 40_000]);

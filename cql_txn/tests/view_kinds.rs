@@ -3,7 +3,7 @@
 use crate::world::World;
 use cql_txn::program::{Guesser, Pairs, duplicates_in, read_duplicates};
 use cql_txn::{Action, Ddl, Outcome, Schema, ViewChange};
-use protocol::ClusterVersion::{V4, V5};
+use protocol::ClusterVersion;
 use protocol::message::EntryPosition;
 use std::collections::BTreeSet;
 
@@ -122,11 +122,9 @@ fn a_duplicate_names_only_the_values_that_its_client_has_sent() {
 #[test]
 fn a_row_that_ends_with_a_dropped_column_frees_its_unique_value() {
     let mut world = World::with(TABLE, &[]);
-    world.version = V4;
     world.build("CREATE UNIQUE INDEX ON t (c)");
     world.ok("UPDATE t SET x = 1 WHERE p = 1 AND c = 1");
     world.ok("UPDATE t SET x = 1, a = 1 WHERE p = 1 AND c = 2");
-    world.version = V5;
     let revival = "UPDATE t SET a = 1 WHERE p = 1 AND c = 1";
     let stale = world.prepare(revival).unwrap().bind(&[], &world.schema()).unwrap();
     world.ok("ALTER TABLE t DROP x");
@@ -149,10 +147,8 @@ fn only_a_column_that_no_view_uses_can_be_dropped() {
     for column in ["a", "b", "e", "s"] {
         refuses(&mut world, &format!("ALTER TABLE t DROP {column}"), "cannot be dropped; drop");
     }
-    world.version = V4;
-    refuses(&mut world, "ALTER TABLE t DROP x", "column x cannot be dropped; drop materialized view bank.v first");
-    world.build(&view("old", "c, p", ""));
-    world.version = V5;
+    world.run_old_ddl(&view("old", "c, p", ""), 4);
+    world.build("DELETE FROM t WHERE p = 1");
     refuses(&mut world, "ALTER TABLE t DROP x", "bank.old was created before cluster version 5");
     world.build("DROP MATERIALIZED VIEW old");
     world.ok("ALTER TABLE t DROP x");
@@ -241,30 +237,12 @@ fn a_definition_that_cannot_be_kept_is_refused() {
     }
 }
 
-#[test]
-fn the_new_kinds_wait_for_cluster_version_5() {
-    let mut world = World::with(TABLE, &[]);
-    let indexes = ["(a, b)", "(lower(e))", "(a) WHERE p > 0"].map(|rest| format!("CREATE UNIQUE INDEX ON t {rest}"));
-    let views = [view("u", "a, b, p, c", ""), view("v", "a, p, c", "AND a > 0"), view("w", "c, p", "AND c != NULL")];
-    for create in indexes.iter().chain(&views) {
-        world.version = V4;
-        refuses(&mut world, create, "requires cluster version 5");
-        world.version = V5;
-        world.build(create);
-    }
-    for text in ["ALTER TABLE t RENAME p TO q", "TRUNCATE t", "CREATE UNIQUE INDEX ON t (a)"] {
-        world.ok(text);
-        let (_, write) = world.writes.last().unwrap();
-        assert_eq!(cql_txn::SchemaLog::open(write).unwrap().version_of_changes(), None, "0.4.0 must not replay {text}");
-    }
-}
-
 /// `UPDATE=1` rewrites the file; review the diff.
 #[test]
 fn their_formats_are_pinned() {
     let mut world =
         World::with(TABLE, &["CREATE TABLE d (p decimal, c int, e text, n int, x int, y int, PRIMARY KEY (p, c))"]);
-    world.version = V5;
+    world.version = ClusterVersion::FLOOR;
     let mut lines = String::new();
     for text in [
         "CREATE MATERIALIZED VIEW v AS SELECT e FROM d WHERE p > 0 AND c > 0 AND x IS NULL PRIMARY KEY (c, p)",
@@ -273,7 +251,7 @@ fn their_formats_are_pinned() {
         "UPDATE d USING TIMESTAMP 5 SET e = 'A', n = 3 WHERE p = 1.0 AND c = 2",
         "SELECT c FROM d WHERE n = 3 AND e = 'a' AND n > 0",
     ] {
-        let mut bound = world.prepare(text).unwrap().bind_at(&[], None, &world.schema(), V5).unwrap();
+        let mut bound = world.prepare(text).unwrap().bind_at(&[], None, &world.schema(), world.version).unwrap();
         world.writes.clear();
         if let Some(program) = bound.program.take() {
             let mut guesser = Guesser::new(*program, 0, 100);

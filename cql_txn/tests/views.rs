@@ -1,11 +1,11 @@
 //! Materialized views, unique indexes and row images.
 
 use crate::world::World;
-use cql_txn::program::{Guesser, duplicates_in, read_duplicates};
+use cql_txn::program::{duplicates_in, read_duplicates};
 use cql_txn::{
     Build, ChangeJson, CqlSemantics, Ddl, Pause, Schema, SchemaLog, ViewChange, apply_ddl, members_of, schema_key,
 };
-use protocol::{ClusterVersion, SOLE_ENTRY, Semantics};
+use protocol::{SOLE_ENTRY, Semantics};
 
 const VIEW: &str = "CREATE MATERIALIZED VIEW by_g AS SELECT g, p, c, v FROM t \
                     WHERE g IS NOT NULL AND p IS NOT NULL AND c IS NOT NULL PRIMARY KEY (g, p, c)";
@@ -165,7 +165,7 @@ fn the_duplicates_that_an_older_builder_has_stored_leave_the_schema() {
         let index = before.table("bank", "one_v.unique").unwrap();
         let ddl = |change| Ddl::View { keyspace: "bank".to_owned(), base: None, name: index.name.clone(), change };
         let failure = ddl(ViewChange::Advance(index.id, Build::Failed(DUPLICATES.to_owned())));
-        world.run_body(&[schema_key(3)], &failure.encode(&before, ClusterVersion::V4).unwrap());
+        world.run_body(&[schema_key(3)], &failure.encode(&before).unwrap());
 
         let (_, write) = world.writes.last().unwrap();
         let log = SchemaLog::open(write).unwrap();
@@ -174,13 +174,12 @@ fn the_duplicates_that_an_older_builder_has_stored_leave_the_schema() {
         assert!(quotes_duplicates(write) && !quotes_duplicates(&redacted));
         assert_eq!(Schema::newest(Some(&before), &redacted).unwrap(), Some(world.schema().redacted()));
 
-        for (version, is_stored) in [(ClusterVersion::V4, true), (ClusterVersion::V5, false)] {
-            world.version = version;
-            world.build("DELETE FROM t WHERE p = 1");
-            assert_eq!(quotes_duplicates(&world.rows[&schema_key(3)].0[SOLE_ENTRY]), is_stored);
-        }
+        let is_stored = |world: &World| quotes_duplicates(&world.rows[&schema_key(3)].0[SOLE_ENTRY]);
+        assert!(is_stored(&world));
+        world.build("DELETE FROM t WHERE p = 1");
+        assert!(!is_stored(&world));
         assert_eq!(duplicates(&mut world).as_deref(), Some(DUPLICATES));
-        let body = ddl(ViewChange::Redact).encode(&before, ClusterVersion::V5).unwrap();
+        let body = ddl(ViewChange::Redact).encode(&before).unwrap();
         assert_eq!((body.version, &*body.bytes), (5, &b"\x81\xa4View\x94\xa4bank\xc0\xacone_v.unique\xa6Redact"[..]));
     }
     assert_eq!(forms.len(), 4);
@@ -288,33 +287,4 @@ fn the_feed_has_each_row_before_and_after() {
             "{out}"
         );
     }
-}
-
-/// A journal may hold such a body for a later build to recover. `UPDATE=1` rewrites the file; review the diff.
-#[test]
-fn the_format_of_a_program_is_pinned() {
-    let mut world = with(&[VIEW, INDEX]);
-    world.version = ClusterVersion::V4;
-    world.ok("ALTER TABLE t WITH cdc = true AND cdc_row_images = true");
-    world.ok("INSERT INTO t (p, c, g, v) VALUES (1, 2, 3, 4) USING TIMESTAMP 5");
-    let text = "BEGIN TRANSACTION LET r = (SELECT * FROM t WHERE v = 4); UPDATE t SET g = 6 WHERE p = r.p AND c = r.c; \
-                DELETE FROM t WHERE p = 1 AND c > r.g; COMMIT TRANSACTION";
-    let bound = world.prepare(text).unwrap().bind_at(&[], None, &world.schema(), world.version).unwrap();
-    let mut guesser = Guesser::new(*bound.program.unwrap(), 0, 100);
-    let mut lines = String::new();
-    world.writes.clear();
-    while world.writes.is_empty() {
-        let bound = guesser.next_txn().unwrap();
-        let result = world.run_body(&bound.keys, &bound.body);
-        guesser.on_result(&result).unwrap();
-        lines += &format!("body {}\nresult {}\n", hex::encode(&*bound.body.bytes), hex::encode(&*result.bytes));
-    }
-    for (_, write) in &world.writes {
-        lines += &format!("write {}\n", hex::encode(&**write));
-    }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/program.txt");
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(path, &lines).unwrap();
-    }
-    assert_eq!(lines, std::fs::read_to_string(path).unwrap());
 }

@@ -58,7 +58,7 @@ pub enum CoordinatorInput {
         request: RequestId,
         /// The table and range to list.
         list: ListKeys,
-        /// What to run on each partition, where that is possible without waiting. It needs cluster version 3.
+        /// What to run on each partition, where that is possible without waiting.
         body: Option<Blob>,
     },
     /// A reply from a replica, which may be the local one.

@@ -9,7 +9,6 @@ use crate::template::{Choices, DerivedUse, ItemUse, KeyPart, PartitionUse, RowsU
 use cql_syntax::ast::{Comparison, Term};
 use cql_value::Type;
 use cql_value::error::{At, Error};
-use protocol::ClusterVersion;
 
 pub(super) fn expr_of(part: KeyPart) -> Result<Expr, Error> {
     match part.choices {
@@ -48,7 +47,7 @@ impl Binder<'_> {
         let bounds = rows.bounds.into_iter().map(|(comparison, part)| Ok((comparison, expr_of(part)?)));
         let is_view = self.tables[table].table.view().is_some();
         let plan = Derived {
-            may_be_empty: is_view && partition.len() == 1 && self.version >= ClusterVersion::V6,
+            may_be_empty: is_view && partition.len() == 1,
             partition: partition.into_iter().map(expr_of).collect::<Result<_, _>>()?,
             prefix: rows.prefix.into_iter().map(expr_of).collect::<Result<_, _>>()?,
             bounds: bounds.collect::<Result<_, Error>>()?,

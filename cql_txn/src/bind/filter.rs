@@ -25,7 +25,7 @@ impl Binder<'_> {
                     if self.in_transaction {
                         return Err(error);
                     }
-                    self.refuse_from_v2(error);
+                    self.refuse_alone(error);
                 }
                 if spec.ty.has_duration() && !matches!(comparison, Comparison::Eq | Comparison::Ne) {
                     return Err(Error::invalid(at, "durations have no order; compare them with '=' or '!='"));
@@ -79,7 +79,7 @@ impl Binder<'_> {
             return Err(Error::invalid(at, message));
         }
         if is_negated || !matches!(kind, FilterKind::Compare(_)) {
-            self.require_v2(at, &format!("this restriction on column {name}"));
+            self.prefers_v2 = true;
         }
         Ok(FilterUse { column, kind, is_negated, choices, at })
     }

@@ -7,7 +7,6 @@ use crate::expr::{Builtin, Math, Quantity, TimeFunction};
 use cql_syntax::ast::{Function, Name, Term, TermKind};
 use cql_value::error::Error;
 use cql_value::{FloatTotal, Similarity, Type, is_number};
-use protocol::ClusterVersion;
 
 /// A function call that is being bound.
 struct Call<'c> {
@@ -234,9 +233,7 @@ impl Binder<'_> {
             ("collectioncount", Type::List(_) | Type::Set(_) | Type::Map(_)) => (Builtin::Count, Type::Int),
             ("collectionmin", Type::List(of) | Type::Set(of)) => (Builtin::Least((**of).clone()), (**of).clone()),
             ("collectionmax", Type::List(of) | Type::Set(of)) => (Builtin::Greatest((**of).clone()), (**of).clone()),
-            ("collectionsum" | "collectionavg", Type::List(of) | Type::Set(of))
-                if FloatTotal::serves(of) && self.version >= ClusterVersion::V5 =>
-            {
+            ("collectionsum" | "collectionavg", Type::List(of) | Type::Set(of)) if FloatTotal::serves(of) => {
                 (Builtin::FloatTotal((**of).clone(), word == "collectionavg"), (**of).clone())
             }
             ("collectionsum", Type::List(of) | Type::Set(of)) if is_number(of) => {

@@ -7,7 +7,6 @@ use cql_schema::index_terms::Definition;
 use cql_schema::{ColumnKind, Index, Storage};
 use cql_syntax::ast::{Comparison, IndexTarget};
 use cql_value::Analyzer;
-use protocol::ClusterVersion;
 
 impl<'a> Binder<'a> {
     /// An index that finds the rows that pass `filter`.
@@ -52,12 +51,7 @@ impl<'a> Binder<'a> {
     /// The indexes that tell the rows of a partition apart.
     pub(super) fn row_indexes(&self, table: usize, filters: &[FilterUse]) -> Vec<IndexUse> {
         let of = self.tables[table].table;
-        let takes_terms = match of.storage() {
-            Storage::Accord => true,
-            Storage::Quorum => self.version >= ClusterVersion::V6,
-            Storage::Hardened => false,
-        };
-        if of.clustering().is_empty() || !takes_terms {
+        if of.clustering().is_empty() || of.storage() == Storage::Hardened {
             return Vec::new();
         }
         let mut indexes = self.index_uses(table, filters);

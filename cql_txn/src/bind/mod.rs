@@ -48,12 +48,12 @@ use std::rc::Rc;
 /// Prepares `statement` against `schema`, for a cluster at the latest version. Unqualified table names refer to
 /// `keyspace`.
 ///
-/// Reports the errors that depend neither on bound values nor on the cluster version.
+/// Reports the errors that do not depend on bound values.
 pub fn prepare(statement: &Statement, schema: &Schema, keyspace: Option<&str>) -> Result<Prepared, Error> {
     prepare_at(statement, schema, keyspace, ClusterVersion::LATEST)
 }
 
-/// Like [`prepare`], with the result types that every node of a cluster at `version` reports.
+/// Like [`prepare`], for a cluster at `version`.
 pub fn prepare_at(
     statement: &Statement,
     schema: &Schema,
@@ -88,11 +88,12 @@ pub fn prepare_at(
     let checks = check::of_writes(&binder.tables)?;
     let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
     let views_and_images = ViewsAndImages::of(schema, written)?;
+    let refusal = binder.refusal.take();
     let prepared = binder.finish(result, checks).with_views_and_images(views_and_images, version);
     if matches!(&statement.kind, StatementKind::Select(select) if select.clauses.snapshot) {
         snapshot::check_tables(prepared.template())?;
     }
-    Ok(prepared)
+    refusal.map_or(Ok(prepared), Err)
 }
 
 /// Prepares a SELECT on a table of `schema` whose rows the caller passes to [`Prepared::select_from`].
@@ -138,7 +139,7 @@ struct UsedLet<'a> {
 struct Binder<'a> {
     schema: &'a Schema,
     keyspace: Option<&'a str>,
-    /// Affects result types, how floats are added, and the rule for an overflow. Everything else follows the version at which values are bound.
+    /// Affects the rule for an overflow. Everything else follows the version at which values are bound.
     version: ClusterVersion,
     markers: &'a [Marker],
     variables: Vec<Option<ColumnSpec>>,
@@ -168,6 +169,8 @@ struct Binder<'a> {
     tested: single::Tested,
     /// Whether a version 2 plan can give a different result than a version 1 plan.
     prefers_v2: bool,
+    /// See [`Self::refuse_alone`]. Any other error comes first.
+    refusal: Option<Error>,
     /// USING TIMESTAMP of a batch.
     batch_time: Option<Rc<Term>>,
     /// Its value, which is bound once for all statements unless it is a marker.
@@ -197,36 +200,27 @@ impl<'a> Binder<'a> {
             is_conditional: false,
             tested: single::Tested::default(),
             prefers_v2: false,
+            refusal: None,
             batch_time: None,
             batch_time_source: None,
         }
     }
 
-    /// Marks a construct that only a version 2 plan can express.
-    fn require_v2(&mut self, at: At, what: &str) {
-        self.prefers_v2 = true;
-        let message = format!("{what} requires cluster version 2; finish the upgrade of all nodes first");
-        self.template.versions.error_at_v1.get_or_insert_with(|| Error::invalid(at, message));
-    }
-
-    /// Marks a construct that Cassandra refuses on ordinary tables and that the first release executed. It remains
-    /// valid until the upgrade is finished, and inside BEGIN TRANSACTION.
-    fn refuse_from_v2(&mut self, error: Error) {
+    /// Marks a construct that Cassandra refuses on ordinary tables. It is valid inside BEGIN TRANSACTION.
+    fn refuse_alone(&mut self, error: Error) {
         if !self.in_transaction {
-            self.template.versions.error_from_v2.get_or_insert(error);
+            self.refusal.get_or_insert(error);
         }
     }
 
     fn finish(mut self, result: Option<Vec<ColumnSpec>>, checks: Vec<Check>) -> Prepared {
         if !checks.is_empty() {
-            self.require_v2(At::NOWHERE, "a table with constraints");
+            self.prefers_v2 = true;
         }
-        let omits_columns =
-            self.version >= ClusterVersion::V6 && matches!(&*self.tables, [used] if used.omits_collection());
+        let omits_columns = matches!(&*self.tables, [used] if used.omits_collection());
         if self.prefers_v2 || self.tables.iter().any(UsedTable::prefers_v2) {
             let dropped = self.tables.iter().map(|used| used.table.dropped_ids()).collect();
-            self.template.versions.header =
-                Some(Header { is_transaction: self.in_transaction, dropped, checks, omits_columns });
+            self.template.header = Some(Header { is_transaction: self.in_transaction, dropped, checks, omits_columns });
         }
         if let ([used], false) = (&*self.tables, self.in_transaction)
             && self.template.selects_many(used.table.clustering().len())

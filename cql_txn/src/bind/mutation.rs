@@ -1,7 +1,6 @@
 //! Binds INSERT, UPDATE and DELETE.
 
 use super::names::{Given, GivenValues, Restricted};
-use protocol::ClusterVersion;
 
 use super::part::Usage;
 use super::{Binder, ColumnSpec};
@@ -35,7 +34,7 @@ impl Binder<'_> {
             if let Some(Part::Field(field)) = part
                 && !fields.insert((&column.text, &field.text))
             {
-                self.refuse_from_v2(twice());
+                self.refuse_alone(twice());
             }
         }
         Ok(())
@@ -124,11 +123,6 @@ impl Binder<'_> {
             self.check_relations(relations);
             return Ok((restricted, false));
         };
-        if self.version < ClusterVersion::V5 {
-            let message =
-                format!("a write by a unique value requires cluster version 5; {}", ClusterVersion::HOW_TO_RAISE);
-            return Err(Error::invalid(at, message));
-        }
         if self.is_conditional && self.template.is_batch {
             return Err(Error::invalid(at, "a batch with IF cannot write by a unique value; use BEGIN TRANSACTION"));
         }
@@ -190,7 +184,7 @@ impl Binder<'_> {
             if !assignments.iter().all(|a| a.is_static) || deletes_rows && condition.kind == RowConditionKind::Exists {
                 return Err(error);
             } else if deletes_rows {
-                self.refuse_from_v2(error);
+                self.refuse_alone(error);
             }
         }
         self.own_condition(table, &restricted, delete.condition.as_ref(), &delete.using)?;
@@ -225,7 +219,7 @@ impl Binder<'_> {
             return Err(Error::syntax(new.at, format!("column {} is assigned twice", column.name)));
         }
         if first.op != Op::Put || new.op != Op::Put {
-            self.require_v2(new.at, "more than one operation on a collection");
+            self.prefers_v2 = true;
         }
         Ok(())
     }
@@ -247,7 +241,7 @@ impl Binder<'_> {
         };
         if !tests_row && !assignments.is_empty() && assignments.iter().all(|of| of.is_static) {
             let message = format!("cannot restrict clustering column {} when changing only static columns", part.name);
-            self.refuse_from_v2(Error::invalid(part.at, message));
+            self.refuse_alone(Error::invalid(part.at, message));
         }
     }
 
@@ -307,7 +301,7 @@ impl Binder<'_> {
         let is_range = matches!(kind, WriteKind::DeleteFound(_));
         let has_in = !restricted.is_one_partition || !is_range && restricted.rows.prefix.iter().any(|of| !of.is_one());
         if self.is_conditional && has_in {
-            self.refuse_from_v2(Error::invalid(at, "a batch with IF cannot use IN; write one statement per row"));
+            self.refuse_alone(Error::invalid(at, "a batch with IF cannot use IN; write one statement per row"));
         }
         let Restricted { partition, rows, .. } = restricted;
         let table = self.template.partitions[partition].table;
@@ -371,10 +365,7 @@ impl Binder<'_> {
             let spec = self.tables[table].spec(self.column_at(table, column));
             let (part, spec) = self.part_of(&spec, Some(part), Usage::Assignment)?;
             if matches!(ty, Type::Set(_)) {
-                self.refuse_from_v2(Error::invalid(
-                    at,
-                    format!("cannot assign to an element of set {name}; use + or -"),
-                ));
+                self.refuse_alone(Error::invalid(at, format!("cannot assign to an element of set {name}; use + or -")));
             }
             let operand = self.operand_of(spec, &of.operand)?;
             return self.part_assignment(table, restricted, (column, &of.column, part), operand);
@@ -405,9 +396,7 @@ impl Binder<'_> {
         if !self.in_transaction && !self.is_conditional && !ty.is_multi_cell_collection() && ty != Type::Counter {
             let message = format!("arithmetic on column {name} requires an IF condition or BEGIN TRANSACTION");
             // PREPARE does not tell whether the statement is meant for an interactive transaction.
-            let may_be_interactive = self.version >= ClusterVersion::V4
-                && !self.template.is_batch
-                && self.tables[table].table.storage() == Storage::Accord;
+            let may_be_interactive = !self.template.is_batch && self.tables[table].table.storage() == Storage::Accord;
             if !may_be_interactive {
                 return Err(Error::invalid(at, message));
             }
@@ -513,7 +502,7 @@ impl Binder<'_> {
             return Err(Error::invalid(condition.at, message));
         }
         if let Some(at) = using.timestamp.as_ref().or(self.batch_time.as_deref()).map(|term| term.at) {
-            self.refuse_from_v2(Error::invalid(at, "USING TIMESTAMP cannot be combined with IF; remove the timestamp"));
+            self.refuse_alone(Error::invalid(at, "USING TIMESTAMP cannot be combined with IF; remove the timestamp"));
         }
         self.row_condition(table, restricted, condition)
     }
@@ -521,9 +510,7 @@ impl Binder<'_> {
     /// A version 1 plan stores a collection as one cell with one expiry.
     fn check_ttl_of_parts(&mut self, table: usize, using: &Using, assignments: &[AssignmentUse]) {
         let is_part = |of: &AssignmentUse| of.op != Op::Set && self.column_at(table, of.column).ty.is_open();
-        if let Some(ttl) = using.ttl.as_ref().filter(|_| assignments.iter().any(is_part)) {
-            self.require_v2(ttl.at, "USING TTL on a part of a collection or user type");
-        }
+        self.prefers_v2 |= using.ttl.is_some() && assignments.iter().any(is_part);
     }
 
     /// Binds the USING clause of a statement.
@@ -536,7 +523,7 @@ impl Binder<'_> {
             return Err(Error::invalid(term.at, "USING TIMESTAMP is not allowed inside a transaction; remove it"));
         }
         if let (Some(own), Some(_)) = (&using.timestamp, &batch_time) {
-            self.refuse_from_v2(Error::invalid(
+            self.refuse_alone(Error::invalid(
                 own.at,
                 "set USING TIMESTAMP on the batch or on its statements, not on both",
             ));
@@ -549,8 +536,6 @@ impl Binder<'_> {
             if !matches!(term.kind, TermKind::Integer(_) | TermKind::Marker(_)) {
                 return Err(Error::syntax(term.at, "USING EXPIRY requires an integer or a bind marker"));
             }
-            let message = "USING EXPIRY requires cluster version 3; finish the upgrade of all nodes first";
-            self.template.versions.error_before_v3 = Some(Error::invalid(term.at, message));
             self.prefers_v2 = true;
             times.ttl = Some(self.source_of(spec("[expiry]", Type::BigInt), term)?);
             times.ttl(&[], term.at)?;
@@ -558,9 +543,7 @@ impl Binder<'_> {
             let ttl = Some(self.logic_value_for(&spec("[ttl]", Type::Int), term)?);
             self.template.logic.plan.statements.last_mut().into_iter().for_each(|statement| statement.ttl = ttl);
         } else if let Some(term) = &using.ttl {
-            if self.in_transaction {
-                self.require_v2(term.at, "USING TTL inside a transaction");
-            }
+            self.prefers_v2 |= self.in_transaction;
             times.ttl = Some(self.using_value(spec("[ttl]", Type::Int), term)?);
             // Checks a constant now. A marker counts as unset here and is checked when it is bound.
             times.ttl(&[], term.at)?;
@@ -582,7 +565,7 @@ impl Binder<'_> {
             return self.source_of(spec, term);
         }
         let error = Error::syntax(term.at, "USING TTL and USING TIMESTAMP require an integer or a bind marker");
-        self.refuse_from_v2(error.clone());
+        self.refuse_alone(error.clone());
         self.source_of(spec, term).map_err(|_| error)
     }
 }

@@ -100,12 +100,8 @@ impl<'a> Binder<'a> {
             Error::missing(name.name.at, format!("unknown table {} in keyspace {keyspace_name}", name.name.text))
         })?;
         super::view::check_built(keyspace, table, name.name.at)?;
-        if table.has_counters() {
-            self.require_v2(name.name.at, "a table with counters");
-        }
-        if table.columns.iter().any(|column| column.ty.has(&|ty| matches!(ty, Type::Duration | Type::Vector(..)))) {
-            self.require_v2(name.name.at, "a table with a duration or vector");
-        }
+        self.prefers_v2 |= table.has_counters()
+            || table.columns.iter().any(|column| column.ty.has(&|ty| matches!(ty, Type::Duration | Type::Vector(..))));
         Ok(self.use_table(keyspace, table, name.name.at))
     }
 

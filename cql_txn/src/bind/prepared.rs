@@ -204,7 +204,7 @@ impl Prepared {
             drop_time: None,
             views_and_images: ViewsAndImages::default(),
             is_program: false,
-            version: ClusterVersion::V1,
+            version: ClusterVersion::FLOOR,
         }
     }
 
@@ -336,16 +336,6 @@ impl Prepared {
         self.schema_version
     }
 
-    /// Fails if the statement is not valid in a cluster at `version`. Binding repeats this check.
-    pub fn check_version(&self, version: ClusterVersion) -> Result<(), Error> {
-        if let Action::Ddl(ddl) = &self.action {
-            ddl.check_v4(version)?;
-            ddl.check_v5(version)?;
-            ddl.check_v6(version)?;
-        }
-        self.template.versions.check(version)
-    }
-
     /// Binds one value per variable, for a cluster at the latest version.
     ///
     /// The same values and schema always give the same bytes. A transaction whose writes select no row is bound as a
@@ -401,14 +391,14 @@ impl Prepared {
         if self.template.scan.is_some() {
             return Err(Error::server("internal error: a SELECT without a partition key must be run as a scan"));
         }
-        self.check(values, schema, version)?;
+        self.check(values, schema)?;
         match &self.action {
             Action::Use(_) => Err(Error::server("internal error: USE cannot be run as a transaction")),
             Action::Ddl(ddl) => {
                 let time = self.drop_time.or(moment.map(|moment| moment.micros.cast_signed()));
-                let dated = time.filter(|_| version >= ClusterVersion::V3).and_then(|micros| ddl.dropping_at(micros));
+                let dated = time.and_then(|micros| ddl.dropping_at(micros));
                 let ddl = dated.as_ref().unwrap_or(ddl);
-                Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(schema, version)?, TxnKind::Write))
+                Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(schema)?, TxnKind::Write))
             }
             Action::Txn if self.extras.is_empty() && self.template.shape.is_none() => {
                 self.bind_found(values, &[], version, bytes_max)
@@ -457,9 +447,8 @@ impl Prepared {
         self.template.local_key(position, &self.all_values(values, &self.computed(), Some(moment), schema)?.0)
     }
 
-    /// Checks the cluster version, the number of values, and that the statement's tables still exist.
-    pub(crate) fn check(&self, values: &[Value<'_>], schema: &Schema, version: ClusterVersion) -> Result<(), Error> {
-        self.check_version(version)?;
+    /// Checks the number of values, and that the statement's tables still exist.
+    pub(crate) fn check(&self, values: &[Value<'_>], schema: &Schema) -> Result<(), Error> {
         self.check_count(values)?;
         self.tables_are_still_there(schema)
     }
@@ -488,12 +477,7 @@ impl Prepared {
         let kind = if is_read_only { TxnKind::Read } else { TxnKind::Write };
         let mut bound = Bound { unguarded, ..self.bound(keys, body, kind) };
         if self.is_program && !bound.keys.is_empty() {
-            if version < ClusterVersion::V4 {
-                let message =
-                    "a key from a reference requires cluster version 4; finish the upgrade of all nodes first";
-                return Err(Error::invalid(At::NOWHERE, message));
-            }
-            bound.program = Some(Box::new(self.program(&bound, derived).at(version)));
+            bound.program = Some(Box::new(self.program(&bound, derived)));
         }
         Ok(bound)
     }

@@ -143,7 +143,7 @@ impl<'a> Binder<'a> {
     }
 
     fn add_logic_value(&mut self, mut expr: Expr, target: Option<&ColumnSpec>, at: At) -> Result<usize, Error> {
-        self.require_v2(at, "a transaction with ELSE, OR, NOT, several blocks or expressions on references");
+        self.prefers_v2 = true;
         let site = self.site_within(&expr, target);
         self.hoist(&mut expr, &site, at)?;
         self.template.logic.plan.values.push(expr);

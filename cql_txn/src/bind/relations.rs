@@ -35,7 +35,7 @@ impl Binder<'_> {
                 let message = format!(
                     "{subject} is restricted twice; use one '=' or IN alone, or one bound on each side and any '!='"
                 );
-                return self.refuse_from_v2(Error::invalid(column.at, message));
+                return self.refuse_alone(Error::invalid(column.at, message));
             }
             *kinds |= kind;
         }

@@ -14,7 +14,6 @@ use cql_syntax::ast::{
 use cql_value::error::{At, Error};
 use cql_value::overflow::integer_width;
 use cql_value::{FloatTotal, Type, is_number};
-use protocol::ClusterVersion;
 use std::borrow::Cow;
 
 /// Where a SELECT appears.
@@ -51,10 +50,7 @@ impl Binder<'_> {
         let (mut items, specs) = match simple.filter(|_| is_plain) {
             Some(simple) => self.selected(table, &selectors, &simple)?,
             None => {
-                self.require_v2(
-                    select.at,
-                    "a SELECT with expressions, JSON, GROUP BY or ORDER BY over several partitions",
-                );
+                self.prefers_v2 = true;
                 let specs = self.projected(table, select, &selectors, is_sorted)?;
                 (std::mem::take(&mut self.items), specs)
             }
@@ -74,10 +70,9 @@ impl Binder<'_> {
     }
 
     /// Whether the selector is a sum or average that the coordinator must compute, because a plan would add its floats
-    /// without compensation. Until cluster version 5, the plan of an interactive statement must be that of 0.4.0.
+    /// without compensation.
     fn adds_floats(&self, table: usize, selector: &ColumnSelector) -> bool {
         matches!(selector.function, Some(Function::Sum | Function::Avg))
-            && self.version >= ClusterVersion::V5
             && self.tables[table].table.column(&selector.column.text).is_some_and(|of| FloatTotal::serves(&of.ty))
     }
 
@@ -179,12 +174,10 @@ impl Binder<'_> {
                 return Err(Error::invalid(at, format!("{word}() cannot be used on primary key column {}", spec.name)));
             }
             let mut ty = if function == Function::Ttl { Type::Int } else { Type::BigInt };
-            if function == Function::MaxWriteTime {
-                self.require_v2(at, "maxwritetime()");
-            } else if part != PartUse::Whole {
-                self.require_v2(at, &format!("{word}() of an element or field"));
-            } else if self.has_element_times(table, column) {
-                self.require_v2(at, &format!("{word}() of a non-frozen collection or user type"));
+            if function == Function::MaxWriteTime || part != PartUse::Whole {
+                self.prefers_v2 = true;
+            } else if self.column_at(table, column).ty.is_open() {
+                self.prefers_v2 = true;
                 ty = Type::List(Box::new(ty));
             }
             spec = ColumnSpec { name: format!("{word}({})", spec.name), ty, ..spec };
@@ -213,11 +206,6 @@ impl Binder<'_> {
             }
         }
         Ok((ItemUse { function: Some(function), column: Some(column), part, at }, spec))
-    }
-
-    /// Whether `ttl()` and `writetime()` of the column are lists. At cluster version 1, a column has one of each.
-    fn has_element_times(&self, table: usize, column: usize) -> bool {
-        self.version >= ClusterVersion::V2 && self.column_at(table, column).ty.is_open()
     }
 
     /// Binds `token()` of the partition key.
@@ -281,11 +269,7 @@ impl Binder<'_> {
         let backwards = !self.is_local && self.backwards(table, select, split.is_scan)?;
         let mut wanted: Vec<usize> = Vec::with_capacity(items.len());
         for item in items {
-            let has_elements = |column| match item.function {
-                Some(Function::MaxWriteTime) => self.column_at(table, column).ty.is_open(),
-                _ => self.has_element_times(table, column),
-            };
-            let is_open = item.column.is_some_and(has_elements);
+            let is_open = item.column.is_some_and(|column| self.column_at(table, column).ty.is_open());
             let what = match item.function {
                 Some(function) if function.is_time() && (is_open || item.part != PartUse::Whole) => CELLS,
                 Some(Function::WriteTime | Function::MaxWriteTime) => WRITE_TIME,
@@ -299,13 +283,8 @@ impl Binder<'_> {
         let (limit, limit_of_passing) = if limits_read { (limit, None) } else { (None, limit) };
         let (partition, rows) = (restricted.partition, restricted.rows);
         let columns = self.fetched(table, &wanted);
-        if let Some(limit) = per_partition.as_ref().filter(|_| !split.filters.is_empty()) {
-            self.require_v2(limit.at, "PER PARTITION LIMIT with ALLOW FILTERING");
-        }
-        let average = items.iter().find(|item| split.is_scan && item.function == Some(Function::Avg));
-        if let Some(item) = average {
-            self.require_v2(item.at, "avg() without a partition key");
-        }
+        self.prefers_v2 |= per_partition.is_some() && !split.filters.is_empty();
+        self.prefers_v2 |= split.is_scan && items.iter().any(|item| item.function == Some(Function::Avg));
         self.template.reads.push(ReadUse { partition, rows, by_row: false, limit, per_partition, backwards, columns });
         Ok((self.template.reads.len() - 1, limit_of_passing))
     }

@@ -48,7 +48,7 @@ impl Binder<'_> {
     pub(super) fn single(&mut self, mutations: &[Mutation]) -> Result<Option<Vec<ColumnSpec>>, Error> {
         self.is_conditional = mutations.iter().any(|mutation| condition_of(mutation).is_some());
         mutations.iter().try_for_each(|mutation| self.check_overwrites(mutation))?;
-        let syntax_error = self.template.versions.error_from_v2.clone();
+        let syntax_error = self.refusal.clone();
         mutations
             .iter()
             .try_for_each(|mutation| self.mutation(mutation))
@@ -152,7 +152,7 @@ impl Binder<'_> {
         let tests = match (expected, is_static) {
             (Expectation::Exists, false) => vec![(None, TestUse::NotNull)],
             (Expectation::Exists, true) => {
-                self.require_v2(at, "IF EXISTS on static columns");
+                self.prefers_v2 = true;
                 vec![(None, TestUse::AnyValue)]
             }
             (_, false) => vec![(None, TestUse::Null)],

@@ -30,11 +30,6 @@ impl Binder<'_> {
         if self.in_transaction {
             return Err(invalid(format!("{what} and does not support BEGIN TRANSACTION{advice}")));
         }
-        if self.is_conditional && storage == Storage::Quorum {
-            let message =
-                format!("{what} and supports IF only from cluster version 3; finish the upgrade of all nodes");
-            self.template.versions.error_before_v3 = Some(invalid(message));
-        }
         let is_other =
             |other: &&UsedTable<'_>| other.table.storage() != storage || other.table.is_serial() != is_serial;
         for other in self.tables.iter().filter(is_other) {
@@ -51,7 +46,6 @@ impl Binder<'_> {
             if !other.table.keeps_deletions() {
                 return Err(invalid(format!("{refusal}, unless that has keep_deletions = true")));
             }
-            self.template.versions.error_before_v3 = Some(invalid(refusal));
         }
         if is_serial && self.template.writes.iter().any(|write| write.times.timestamp.is_some()) {
             return Err(invalid(format!(
@@ -62,8 +56,6 @@ impl Binder<'_> {
             return Err(invalid(format!("{what} and cannot use its counters")));
         }
         self.prefers_v2 = true;
-        let too_early = format!("{what} and cannot be read or written until all nodes are upgraded{advice}");
-        self.template.versions.error_at_v1 = Some(invalid(too_early));
         Ok(())
     }
 }

@@ -29,12 +29,9 @@ impl Binder<'_> {
         if self.ignores_overflow {
             OnOverflow::Wrap
         } else if base.or(table).is_some_and(|table| table.is_strict_at(self.version)) {
-            // A table says `strict = true` only from cluster version 6, even if this node has yet to learn of that version.
             OnOverflow::Fail
-        } else if self.version >= ClusterVersion::V6 {
-            OnOverflow::Warn
         } else {
-            OnOverflow::Wrap
+            OnOverflow::Warn
         }
     }
 

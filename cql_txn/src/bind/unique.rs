@@ -14,7 +14,6 @@ use cql_syntax::parser::parse_view_where;
 use cql_syntax::print::Where;
 use cql_value::Analyzer;
 use cql_value::error::Error;
-use protocol::ClusterVersion;
 use std::slice::from_ref;
 
 /// How a unique index serves a WHERE clause.
@@ -174,9 +173,6 @@ impl<'a> Binder<'a> {
             let value = self.key_part(table, &Given { column, tuple: None, values: GivenValues::One(term) })?;
             plan.index_columns.push((value.ty.clone(), *analyzer));
             plan.partition.push(expr_of(value)?);
-        }
-        if self.version < ClusterVersion::V5 && !lookup.index.is_view_of_v5() {
-            plan.indexed = plan.index_columns.pop().map(|(ty, _)| ty);
         }
         let inputs = std::mem::replace(&mut self.template.logic.inputs, other_inputs);
         let index = self.use_table(self.tables[table].keyspace, lookup.index, at);

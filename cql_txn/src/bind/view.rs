@@ -94,8 +94,10 @@ fn bind_filters<'a>(
     }
     binder.template.returning = ReturningUse::Rows { read: 0, items: Vec::new(), filters, limit: None };
     let columns = binder.tables[table].columns.clone();
+    if let Some(error) = binder.refusal.take() {
+        return Err(error);
+    }
     let prepared = binder.finish(None, Vec::new());
-    prepared.check_version(protocol::ClusterVersion::LATEST)?;
     if prepared.needs_moment() {
         return Err(Error::invalid(At::NOWHERE, "the WHERE clause of a view cannot depend on the current time"));
     }

@@ -61,7 +61,7 @@ pub(crate) enum Builtin {
     All,
     Any,
     Similarity(Similarity),
-    /// The compensated sum, or with the flag the average, of a collection of floats. Requires cluster version 5.
+    /// The compensated sum, or with the flag the average, of a collection of floats.
     FloatTotal(Type, bool),
     /// `!=` that is false for two nulls, and can warn of that. Only the plans of release 0.6.0 have it.
     Differs(Type),

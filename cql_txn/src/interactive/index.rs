@@ -1,5 +1,5 @@
 //! Lists the rows that each statement of a transaction touches, so that a request compiles, binds and runs only the earlier
-//! statements that its own may see. It needs cluster version 5.
+//! statements that its own may see.
 //!
 //! ```text
 //! record     statement u16 | flags u8 | table u32 | hash of the partition u32 | hash of the row u32

@@ -32,7 +32,7 @@ pub(crate) struct Derived {
     /// Replaces `indexed` from cluster version 5. `partition` then has a value for each of these columns.
     #[serde(default)]
     pub(crate) index_columns: Vec<(Type, Analyzer)>,
-    /// Whether the partition key may be `''` or `0x`, as only that of a view can. It needs cluster version 6.
+    /// Whether the partition key may be `''` or `0x`, as only that of a view can.
     #[serde(default)]
     pub(crate) may_be_empty: bool,
 }

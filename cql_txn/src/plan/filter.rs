@@ -30,7 +30,7 @@ pub(crate) enum FilterKind {
     Entry,
     /// The value is a text, of which a `%` at either end matches anything.
     Like,
-    /// `=`, IN, CONTAINS or CONTAINS KEY on analyzed text. Requires cluster version 3.
+    /// `=`, IN, CONTAINS or CONTAINS KEY on analyzed text.
     Analyzed(IndexTarget, Analyzer),
 }
 

@@ -20,7 +20,7 @@ use copy::{Copy, Progress};
 use cql_schema::ddl::{Ddl, ViewChange};
 use cql_schema::{Build, Fence, Keyspace, Schema, Table, schema_key};
 use protocol::message::{KeysListed, ListKeys};
-use protocol::{Blob, ClusterVersion, Micros, TableId, TxnKind};
+use protocol::{Blob, Micros, TableId, TxnKind};
 use std::collections::BTreeMap;
 
 /// Each report of progress is a change of the schema, after which all statements are prepared again.
@@ -128,7 +128,6 @@ pub struct Builder {
     last: (TableId, Purpose),
     /// When it was last polled, and so when the task in flight began.
     polled_at: Micros,
-    cluster_version: ClusterVersion,
     resume_at: Micros,
     /// See [`Self::set_batches_ended`].
     batches_ended: u64,
@@ -163,7 +162,6 @@ impl Builder {
             listed_version: 0,
             seen_version: 0,
             last: Default::default(),
-            cluster_version: ClusterVersion::V4,
             resume_at: Micros(0),
             batches_ended: u64::MAX,
         }
@@ -186,11 +184,6 @@ impl Builder {
     /// Sets the number of nodes that are up and have a lower id.
     pub fn set_rank(&mut self, rank: usize) {
         self.rank = rank as u64;
-    }
-
-    /// Takes the active version. A cluster with views has at least version 4.
-    pub fn set_cluster_version(&mut self, version: ClusterVersion) {
-        self.cluster_version = self.cluster_version.max(version);
     }
 
     /// Sets the version of the schema before which all logged batches have ended. A host without batches need not call it.
@@ -280,7 +273,6 @@ impl Builder {
             };
             let mut change = match job.stage {
                 Stage::Releasing => ViewChange::Release,
-                Stage::Redacting if self.cluster_version < ClusterVersion::V5 => continue,
                 Stage::Redacting => ViewChange::Redact,
                 _ if job.awaits_batches && job.version > self.batches_ended => continue,
                 _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), written.as_slice(), awaited) => {
@@ -288,7 +280,7 @@ impl Builder {
                 }
                 Stage::Fencing(fence) => ViewChange::Confirm(*id, fence),
                 Stage::Announced => ViewChange::Advance(*id, Build::Copying { through: None, rows: 0 }),
-                Stage::Copying => match job.copy_next(now, schema, keyspace, table, self.cluster_version) {
+                Stage::Copying => match job.copy_next(now, schema, keyspace, table) {
                     Progress::Task(task) => {
                         self.last = (*id, Purpose::Copy);
                         return Some(task);
@@ -309,7 +301,7 @@ impl Builder {
             }
             self.last = (*id, Purpose::Schema);
             let ddl = Ddl::View { keyspace: job.keyspace.clone(), base: None, name: job.name.clone(), change };
-            let body = ddl.encode(schema, self.cluster_version).ok()?;
+            let body = ddl.encode(schema).ok()?;
             return Some(BuildTask::Transact(Bound::of(TxnKind::Write, vec![schema_key(schema.largest_group)], body)));
         }
         None
@@ -354,14 +346,7 @@ impl Job {
         before == 0 || now >= self.stored.1 + Micros(before * timeout.0)
     }
 
-    fn copy_next(
-        &mut self,
-        now: Micros,
-        schema: &Schema,
-        keyspace: &Keyspace,
-        view: &Table,
-        version: ClusterVersion,
-    ) -> Progress {
+    fn copy_next(&mut self, now: Micros, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Progress {
         protocol::invariant!(self.stage == Stage::Copying, "no row is copied before all writers know the view");
         let stored = view.build();
         // Another node may have got further.
@@ -372,7 +357,6 @@ impl Job {
             self.reported_at = now;
             return Progress::Reached(copy.reached());
         }
-        copy.next(schema, keyspace, view, version)
-            .unwrap_or_else(|error| Progress::Reached(Build::Failed(error.message)))
+        copy.next(schema, keyspace, view).unwrap_or_else(|error| Progress::Reached(Build::Failed(error.message)))
     }
 }

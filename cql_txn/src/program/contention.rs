@@ -1,5 +1,4 @@
-//! Lets programs that keep guessing wrong, and interactive transactions that keep conflicting, run one after another. It
-//! needs cluster version 5.
+//! Lets programs that keep guessing wrong, and interactive transactions that keep conflicting, run one after another.
 //!
 //! Such a request asks its node for a *claim* on the partitions that it reads. The node announces the claim to all nodes,
 //! which then hold back their newer writes to those partitions. Each consents once its earlier claims and writes there

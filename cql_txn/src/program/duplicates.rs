@@ -25,8 +25,8 @@ fn bind(schema: &Schema, keyspace: &Keyspace, index: &Table, text: &str, values:
     let table = Table { name: "t".to_owned(), columns, options: BTreeMap::new(), ..index.clone() };
     let mut schema = schema.clone();
     schema.keyspaces[&keyspace.name].tables.insert(table.name.clone(), table);
-    // Every cluster with a unique index has this version.
-    let version = ClusterVersion::V4;
+    // Every node can run such a plan.
+    let version = ClusterVersion::FLOOR;
     crate::prepare_at(&crate::parse(text)?, &schema, Some(&keyspace.name), version)?
         .bind_at(values, None, &schema, version)
 }

@@ -34,10 +34,10 @@ pub struct Role {
     pub member_of: BTreeSet<String>,
     /// The permissions granted directly to this role. No set is empty.
     pub grants: BTreeMap<Resource, Permissions>,
-    /// For some of those grants, the part that covers hardened tables. It requires [`protocol::ClusterVersion::V4`].
+    /// For some of those grants, the part that covers hardened tables.
     #[serde(default)]
     pub hardened: BTreeMap<Resource, Permissions>,
-    /// The limits set on this role, which members inherit. They require [`protocol::ClusterVersion::V5`].
+    /// The limits set on this role, which members inherit.
     #[serde(default)]
     pub limits: RoleLimits,
 }

@@ -20,7 +20,7 @@ pub fn roles_key(largest_group: u8) -> Key {
     Key::with_token(largest_group, Token(0), ROLES_TABLE, b"roles")
 }
 
-/// The body of a transaction on the roles. It requires [`protocol::ClusterVersion::V2`].
+/// The body of a transaction on the roles.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
     /// Returns one cell: the encoded catalog if it is newer than this version, and null otherwise.
@@ -34,10 +34,10 @@ pub enum Command {
     /// Runs a DDL body and updates the grants on its keyspace or table atomically. The actor becomes the owner.
     Ddl(Option<Actor>, Blob),
     /// Like `Change`, for a grant on hardened tables, which the stored schema lacks. The client port has checked that they
-    /// exist. It requires [`protocol::ClusterVersion::V3`].
+    /// exist.
     ChangeHardened(Actor, RoleChange),
     /// A GRANT or REVOKE in a keyspace, which records whether the grant covers hardened tables. The flag says that the
-    /// client port has found such tables there. It requires [`protocol::ClusterVersion::V4`].
+    /// client port has found such tables there.
     ChangeGrant(Actor, RoleChange, bool),
 }
 

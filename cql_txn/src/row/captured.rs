@@ -1,4 +1,4 @@
-//! The wrapper that makes replicas keep a write for the feed. It needs cluster version 3.
+//! The wrapper that makes replicas keep a write for the feed.
 //!
 //! ```text
 //! captured   format=3 | count | (member u8 | length | part)* | [write]

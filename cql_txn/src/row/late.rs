@@ -36,7 +36,7 @@ const REPLAY: [u8; 16] = [1; 16];
 /// The digest of a replay by a restore. Like the other rows of a restore, its writes are not captured.
 const RESTORE: [u8; 16] = [2; 16];
 
-/// The request id which records that a batch has written one partition. It needs [`protocol::ClusterVersion::V4`].
+/// The request id which records that a batch has written one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt {
     /// Unique to the batch and the partition.

@@ -5,7 +5,6 @@ use crate::bind::ColumnSpec;
 use crate::overflow::{OnOverflow, Overflow, Warnings};
 use crate::plan::{Item, Part, PlanTable};
 use crate::template::{ReturningUse, Template};
-use crate::version1;
 use cql_syntax::ast::Function;
 use cql_value::error::{At, Error};
 use cql_value::overflow::{exceeds, integer_width};
@@ -118,12 +117,6 @@ impl Combined {
     pub(crate) fn take_row<'v>(&mut self, values: impl Iterator<Item = Option<&'v [u8]>>) -> Result<(), Error> {
         let is_first = !std::mem::replace(&mut self.has_rows, true);
         self.columns.iter_mut().zip(values).try_for_each(|((running, ty), value)| running.take(ty, value, is_first))
-    }
-
-    /// Merges the aggregates of one partition, from a version 1 plan.
-    pub(super) fn take_partition(&mut self, row: Row) -> Result<(), Error> {
-        self.has_rows |= version1::scan::merge_aggregates(&mut self.columns, row, !self.has_rows)?;
-        Ok(())
     }
 
     pub(super) fn finish(self, warnings: &mut Warnings) -> Result<Row, Error> {

@@ -4,7 +4,7 @@ use super::PAGE_BYTES;
 
 /// The most partition keys requested in one listing. The first requests at most [`LISTED_FIRST`], because the number of
 /// rows in a partition is unknown.
-pub(super) const LISTED_MAX: usize = 4096;
+const LISTED_MAX: usize = 4096;
 const LISTED_FIRST: usize = 256;
 
 /// The most partitions read concurrently. The first round reads only [`READ_FIRST`], because their size is unknown.

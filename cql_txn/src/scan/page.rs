@@ -19,7 +19,7 @@ use protocol::{ClusterVersion, Key, TableId, murmur3};
 /// The page that a client requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Page<'a> {
-    /// The most rows to return. At cluster version 1 a page ends at a partition boundary, so it may hold more.
+    /// The most rows to return.
     pub size: Option<u32>,
     /// The paging state returned with the previous page.
     pub state: Option<&'a [u8]>,
@@ -92,9 +92,7 @@ pub(super) fn fingerprint(
 impl PagingState {
     pub(super) fn encode(&self) -> Vec<u8> {
         let Position { key, inside } = &self.position;
-        let Some(fingerprint) = self.fingerprint else {
-            return version1::scan::encode_paging_state(self.left, &key.partition);
-        };
+        let fingerprint = self.fingerprint.expect("a state without a fingerprint is only read");
         let mut state = [&[VERSION_2][..], &fingerprint.to_be_bytes(), &self.left.to_be_bytes()].concat();
         put_bytes(&mut state, &key.partition);
         put_nullable(&mut state, inside.as_ref().map(|inside| &*inside.clustering));
@@ -103,19 +101,10 @@ impl PagingState {
     }
 
     /// Decodes a state of the statement with this fingerprint.
-    pub(super) fn open(
-        state: &[u8],
-        table: &TableUse,
-        fingerprint: u64,
-        version: ClusterVersion,
-    ) -> Result<Self, Error> {
+    pub(super) fn open(state: &[u8], table: &TableUse, fingerprint: u64) -> Result<Self, Error> {
         let state = Self::decode(state, table).ok_or_else(damaged)?;
         match state.fingerprint {
             Some(found) if found != fingerprint => Err(foreign()),
-            Some(_) if version < ClusterVersion::V2 => Err(Error::missing(
-                At::NOWHERE,
-                "the paging state requires cluster version 2, which this node has not reached yet; try again",
-            )),
             _ => Ok(state),
         }
     }
@@ -163,7 +152,7 @@ mod tests {
 
     fn open(state: &[u8]) -> Result<PagingState, Error> {
         let table = TableUse { id: TableId(7), group: 3, ..TableUse::default() };
-        PagingState::open(state, &table, 9, ClusterVersion::V2)
+        PagingState::open(state, &table, 9)
     }
 
     fn state(fingerprint: Option<u64>, inside: Option<Inside>) -> PagingState {
@@ -175,9 +164,9 @@ mod tests {
     }
 
     #[test]
-    fn the_state_of_the_first_release_round_trips() {
+    fn the_state_of_the_first_release_opens() {
         let bytes = hex::decode("0100000005706b").ok().unwrap();
-        assert_eq!((state(None, None).encode(), open(&bytes)), (bytes, Ok(state(None, None))));
+        assert_eq!(open(&bytes), Ok(state(None, None)));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use cql_schema::Storage;
 use cql_value::encoding::Reader;
 use cql_value::error::Error;
 use protocol::message::{IndexLookup, ListKeys, RangePart, RangeRead};
-use protocol::{Blob, ClusterVersion, Key, Range, RoutingKey, Token};
+use protocol::{Blob, Key, Range, RoutingKey, Token};
 use std::collections::VecDeque;
 
 /// The most range reads of one scan that run at once.
@@ -136,7 +136,6 @@ impl Scan {
     /// cache nor encodes the rows twice, but has no use for an index.
     pub(super) fn read_rest(&mut self, prepared: &Prepared) -> Result<Option<ScanStep>, Error> {
         let is_cheaper = self.choice.access == Access::TokenRange
-            && self.version >= ClusterVersion::V6
             && prepared.storage() == Storage::Accord
             && !self.ranges.has_declined;
         let Some(key) = self.position.as_ref().map(|position| position.key.clone()).filter(|_| is_cheaper) else {
@@ -183,7 +182,7 @@ impl Scan {
             return Some(ranking.attach(body));
         }
         let is_limited = projection.per_partition.or(self.per_partition).is_some();
-        if self.version < ClusterVersion::V6 || is_limited || projection.form().needs_all_rows() {
+        if is_limited || projection.form().needs_all_rows() {
             return None;
         }
         let mut grouping = projection.grouping.clone()?;

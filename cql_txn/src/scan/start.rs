@@ -29,8 +29,7 @@ const WIDE_SCAN_FROM: u128 = 2;
 impl Prepared {
     /// Starts a page if this is a SELECT that can have several. Otherwise the statement must be bound directly.
     ///
-    /// At cluster version 1, only a SELECT that does not name its partitions is paged. Fails like [`Prepared::bind`], and
-    /// also for a damaged or foreign paging state.
+    /// Fails like [`Prepared::bind`], and also for a damaged or foreign paging state.
     pub fn scan(
         &self,
         values: &[Value<'_>],
@@ -39,15 +38,12 @@ impl Prepared {
         paging: Paging<'_>,
         version: ClusterVersion,
     ) -> Result<Option<Scan>, Error> {
-        let (template, is_v2) = (self.template(), version >= ClusterVersion::V2);
+        let template = self.template();
         let Some(table) = template.tables.first().filter(|_| template.page_header.is_some()) else { return Ok(None) };
         let is_named = template.scan.is_none();
-        if is_named && !is_v2 && paging.page.state.is_none() {
-            return Ok(None);
-        }
-        self.check(values, schema, version)?;
+        self.check(values, schema)?;
         let open_as_of = |state, issued| {
-            PagingState::open(state, table, page::fingerprint(self, paging.text, table.id, values, issued), version)
+            PagingState::open(state, table, page::fingerprint(self, paging.text, table.id, values, issued))
         };
         // A scan may have begun before cluster version 7 was active.
         let open = |state| open_as_of(state, version).or_else(|_| open_as_of(state, ClusterVersion::V6));
@@ -58,7 +54,7 @@ impl Prepared {
             Some(of) => (range::of(of, table, &values)?, VecDeque::new()),
             None => (None, template.named_keys(&values)?.into()),
         };
-        if !is_named && is_v2 {
+        if !is_named {
             // The values of filters and limits must be valid even if the scan finds no partition to bind them for.
             self.bind_found(&values, &[Key::new(table.group, table.id, &[0])], version, PLAN_BYTES_MAX)?;
         }
@@ -81,7 +77,7 @@ impl Prepared {
         let mut projection = template.shape.as_ref().map(|shape| shape.bind(&values, moment)).transpose()?;
         let mut page_size = paging.page.size.filter(|_| combined.is_none()).map(|size| size.clamp(1, i32::MAX as u32));
         let mut left = template.limit(&values)?.filter(|_| combined.is_none());
-        let mut per_partition = if is_v2 { template.per_partition_limit(&values)? } else { None };
+        let mut per_partition = template.per_partition_limit(&values)?;
         match &mut projection {
             Some(projection) if projection.form().needs_all_rows() => {
                 if state.is_some() {
@@ -110,7 +106,7 @@ impl Prepared {
         } else {
             SCAN_FROM
         };
-        let page_bytes = page_size.filter(|_| is_v2).map(|_| PAGE_BYTES.min(paging.bytes_max));
+        let page_bytes = page_size.map(|_| PAGE_BYTES.min(paging.bytes_max));
         let whole_budget = (is_named && state.is_none()).then(|| {
             let wanted = match page_size {
                 _ if template.has_filters() && combined.is_none() => FILTERED_BUDGET,

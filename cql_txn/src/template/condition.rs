@@ -61,9 +61,7 @@ impl AppliedUse {
         let mut rows = BTreeMap::new();
         for (read, expectation, at) in &self.tested {
             for slice in &reads[filling.first_reads[*read]].slices {
-                if rows.insert(slice.clone(), expectation).is_some_and(|other| other != expectation)
-                    && filling.is_strict
-                {
+                if rows.insert(slice.clone(), expectation).is_some_and(|other| other != expectation) {
                     let message = "a batch cannot mix IF EXISTS, IF NOT EXISTS and column conditions on the same row";
                     return Err(Error::invalid(*at, message));
                 }
@@ -102,8 +100,7 @@ impl AppliedUse {
     fn same_read(&self, filling: &Filling<'_>, reads: &[Read<'_>], returned: &Read<'_>) -> Option<usize> {
         let [(tested, Expectation::Values, _)] = self.tested[..] else { return None };
         let index = filling.first_reads[tested];
-        let is_same = filling.shares_reads
-            && returned.mode == ReadMode::Tested
+        let is_same = returned.mode == ReadMode::Tested
             && !self.fetches_statics
             && reads[index].slices == returned.slices
             && reads[index].columns.iter().eq(returned.columns.iter());
@@ -152,7 +149,7 @@ impl ConditionUse {
         match (value, comparison) {
             (_, Comparison::Eq) if means_null => Ok(Test::Null),
             (_, Comparison::Ne) if means_null => Ok(Test::NotNull),
-            (Some(_), _) if means_null && filling.is_strict => {
+            (Some(_), _) if means_null => {
                 Err(Error::invalid(self.at, "an empty collection can only be compared with '=' or '!='"))
             }
             (Some(bytes), _) => Ok(Test::Compare(comparison, bytes)),

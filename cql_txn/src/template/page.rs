@@ -7,7 +7,7 @@ use crate::BodyKind;
 use crate::index::{self, RowTerms};
 use crate::plan::{Header, PageLimit, Returning, Slice, Slices, Steps};
 use cql_value::error::Error;
-use protocol::{Blob, ClusterVersion, Key};
+use protocol::{Blob, Key};
 use std::borrow::Cow;
 
 /// About the most bytes that slices derived from filters add to a plan.
@@ -28,7 +28,6 @@ pub(crate) struct PageRead<'r> {
     pub(crate) page: PageLimit,
     /// The most bytes of the plan.
     pub(crate) bytes_max: usize,
-    pub(crate) version: ClusterVersion,
 }
 
 impl Template {
@@ -76,11 +75,8 @@ impl Template {
         let size = PlanSize::new(wanted.bytes_max);
         let filling = Filling {
             values,
-            is_strict: true,
             is_v2: true,
-            shares_reads: false,
             takes_empty: false,
-            takes_empty_parts: false,
             keeps_overwrites: false,
             key_indices,
             first_reads: vec![0],
@@ -120,10 +116,10 @@ impl Template {
             logic: None,
         };
         let bytes = steps.encode(&self.encoded_tables).into();
-        let mut body = Blob { kind: BodyKind::Plan.tag(), version: self.body_version(&steps, wanted.version), bytes };
+        let mut body = Blob { kind: BodyKind::Plan.tag(), version: self.body_version(&steps), bytes };
         drop(steps);
         if !self.row_indexes.is_empty() {
-            body = RowTerms::attach(&index::lookups(&self.row_indexes, &self.filters(values)?), body, wanted.version);
+            body = RowTerms::attach(&index::lookups(&self.row_indexes, &self.filters(values)?), body);
         }
         Ok(FilledPlan { keys, body, is_read_only: true, unguarded: Vec::new(), derived: Vec::new() })
     }

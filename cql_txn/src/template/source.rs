@@ -120,7 +120,7 @@ impl Source {
 
     /// Like [`Self::value`] outside the primary key, where elements and fields may be empty values too.
     pub(super) fn stored_value<'v>(&'v self, filling: &Filling<'v>, at: At) -> Result<Filled<'v>, Error> {
-        self.checked_value(filling.values, at, filling.takes_empty_parts)
+        self.checked_value(filling.values, at, filling.takes_empty)
     }
 
     pub(super) fn value<'v>(&'v self, values: &[Value<'v>], at: At) -> Result<Filled<'v>, Error> {

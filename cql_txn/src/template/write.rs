@@ -127,7 +127,7 @@ impl Times {
             Filled::Null => None,
             Filled::NotSet => return Ok(None),
         };
-        if filling.is_strict && matches!(timestamp, None | Some(i64::MIN)) {
+        if matches!(timestamp, None | Some(i64::MIN)) {
             return Err(Error::invalid(at, format!("USING TIMESTAMP must not be null or {}", i64::MIN)));
         }
         Ok(timestamp.filter(|_| !(self.is_conditional && filling.is_v2)))
@@ -206,8 +206,7 @@ impl AssignmentUse {
                     let message = "an unset value cannot be added or subtracted on a strict table; bind it, or bind 0";
                     return Err(Error::invalid(self.at, message));
                 }
-                Filled::NotSet if filling.is_strict => return self.part.fill(filling, self.at).map(|_| None),
-                Filled::NotSet => return Ok(None),
+                Filled::NotSet => return self.part.fill(filling, self.at).map(|_| None),
                 Filled::Null if matches!(self.op, Op::Set | Op::Put | Op::Delete) => PlanValue::Null,
                 Filled::Null => return Err(Error::invalid(self.at, "null cannot be added or subtracted")),
             },

@@ -37,14 +37,16 @@ impl World {
         let mut world = Self {
             rows: BTreeMap::new(),
             writes: Vec::new(),
-            version: ClusterVersion::V1,
+            version: ClusterVersion::LATEST,
             guesses: (0, 0),
             read_bytes: 0,
             transcript: None,
             clock: 0,
         };
-        world.ok("CREATE KEYSPACE bank WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}");
-        world.version = ClusterVersion::LATEST;
+        world.run_old_ddl(
+            "CREATE KEYSPACE bank WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
+            1,
+        );
         world.ok(ACCOUNTS);
         world
     }
@@ -57,6 +59,14 @@ impl World {
             world.build(text);
         }
         world
+    }
+
+    /// Runs a schema statement as an earlier release has sent it, in a body of this `version`.
+    pub(crate) fn run_old_ddl(&mut self, text: &str, version: u8) {
+        let prepared = self.prepare(text).unwrap();
+        let Action::Ddl(ddl) = prepared.action() else { panic!("{text} is no DDL") };
+        let result = cql_txn::decode_result(&self.run_body(&[schema_key(3)], &ddl.body(version))).unwrap();
+        assert!(matches!(result.outcome, Outcome::Schema(..)), "{text}: {result:?}");
     }
 
     /// Advances the clock.
@@ -177,7 +187,6 @@ impl World {
     pub(crate) fn build_with(&mut self, ddl: &str, mut between: impl FnMut(&mut Self)) {
         self.ok(ddl);
         let mut builder = Builder::new(u64::MAX);
-        builder.set_cluster_version(self.version);
         while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _, _| true) {
             between(self);
             let result = match task {

@@ -1,4 +1,4 @@
-//! The encrypted form of a part or a segment. It needs cluster version 4.
+//! The encrypted form of a part or a segment.
 //!
 //! An envelope is sealed like a [part](crate::part), with version 2, and has the ordinary file inside. Its checksum and
 //! its outline are not encrypted, so a capture, `list`, `verify` and `prune` need no secret key.

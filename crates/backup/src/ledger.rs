@@ -1,4 +1,4 @@
-//! The records of what a continuous backup should hold. They need cluster version 4.
+//! The records of what a continuous backup should hold.
 //!
 //! The other files cannot show that the last of them is lost, or tell a lost file from a time that was never captured.
 //! No restore needs these records. The capture writes one and `prune` the other, so the two commands may run at once.

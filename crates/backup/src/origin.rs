@@ -7,7 +7,7 @@ use cql_txn::Schema;
 use protocol::Hlc;
 use serde::{Deserialize, Serialize};
 
-/// Binds the location of a continuous or unfinished backup to one cluster. It needs cluster version 5.
+/// Binds the location of a continuous or unfinished backup to one cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Owner {

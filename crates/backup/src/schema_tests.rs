@@ -3,7 +3,7 @@
 use crate::{BackupId, Graft, Groups, Manifest, Restore, Segment, SegmentId, Span};
 use cluster::{Member, Metadata};
 use cql_txn::{Action, Ddl, Schema, SchemaLog, apply_ddl};
-use protocol::{Bytes, ChangeKey, ChangeKind, ClusterVersion, Hlc, Key, NodeId, TableId, Token, first_time_at};
+use protocol::{Bytes, ChangeKey, ChangeKind, Hlc, Key, NodeId, TableId, Token, first_time_at};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEYSPACE: &str = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}";
@@ -14,7 +14,7 @@ fn run(schema: &Schema, statements: &str) -> Schema {
     for text in statements.split(';') {
         let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &schema, Some("k")).unwrap();
         let Action::Ddl(ddl) = prepared.action() else { panic!("{text} is no DDL") };
-        let body = ddl.encode(&schema, ClusterVersion::LATEST).unwrap();
+        let body = ddl.encode(&schema).unwrap();
         schema = apply_ddl(&schema, &cluster::decode::<Ddl>(&body.bytes).unwrap()).unwrap().0;
     }
     schema

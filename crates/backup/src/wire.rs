@@ -47,30 +47,30 @@ pub enum Request {
     },
     /// Answered by [`Reply::Version`]. A build that supports only cluster version 2 fails to decode it.
     Version,
-    /// Hold votes and proposals for at most [`PAUSE_MAX`], then probe. It needs cluster version 3.
+    /// Hold votes and proposals for at most [`PAUSE_MAX`], then probe.
     Pause(BackupId),
     /// End the pause and vote above this point from now on, then probe. Fails if the pause has lapsed.
     Resume(BackupId, Hlc),
     /// Raise the logical clock to the point of the backup that is being restored. The cluster time follows once two
-    /// nodes have. It needs cluster version 3.
+    /// nodes have.
     Advance(BackupId, Hlc),
-    /// A piece of a large request. The last gets that request's answer. It needs cluster version 3.
+    /// A piece of a large request. The last gets that request's answer.
     Piece(Piece),
-    /// Asks for a page of hardened tables, with a nonce. Answered by [`Reply::SignedPage`]. It needs cluster version 3.
+    /// Asks for a page of hardened tables, with a nonce. Answered by [`Reply::SignedPage`].
     SignedPage(BackupId, FetchEntries, Bytes),
-    /// Start or stop capturing all transactional tables. It needs cluster version 3.
+    /// Start or stop capturing all transactional tables.
     Capture(bool),
-    /// Answered by [`Reply::Changes`] or [`Reply::Gap`]. It needs cluster version 3.
+    /// Answered by [`Reply::Changes`] or [`Reply::Gap`].
     Changes {
         /// The first execution time. `None` asks only for a time from which all writes are captured.
         from: Option<Timestamp>,
         /// The version of the roles that the command has.
         roles: u64,
     },
-    /// Asks for what follows the last [`Reply::Piece`] on this connection. It needs cluster version 4.
+    /// Asks for what follows the last [`Reply::Piece`] on this connection.
     NextPiece,
     /// Like [`Self::Changes`] for some groups. It may also be answered by [`Reply::Hindered`], and by [`Reply::Gap`] only
-    /// if all groups have one. It needs cluster version 4.
+    /// if all groups have one.
     ChangesOf {
         /// Whose rows to read. The changes to the schema come in any case.
         groups: Groups,
@@ -79,26 +79,25 @@ pub enum Request {
         /// As in [`Self::Changes`].
         roles: u64,
     },
-    /// Like [`Self::Pin`], but probes do not wait for the transactions that have only keys of these groups. It needs
-    /// cluster version 4.
+    /// Like [`Self::Pin`], but probes do not wait for the transactions that have only keys of these groups.
     PinWithout(BackupId, BTreeSet<u8>),
-    /// Tells the node what a continuous backup can restore. It needs cluster version 4.
+    /// Tells the node what a continuous backup can restore.
     Report(CaptureReport),
-    /// A step in the snapshot of the quorum tables. It needs cluster version 4.
+    /// A step in the snapshot of the quorum tables.
     Quorum(BackupId, QuorumStep),
-    /// Like [`Self::Page`], from that snapshot or from its batches. It needs cluster version 4.
+    /// Like [`Self::Page`], from that snapshot or from its batches.
     QuorumPage(BackupId, Stage, FetchEntries),
-    /// Run an encoded `quorum::backups::MissingWrite` on a table that is being restored. It needs cluster version 4.
+    /// Run an encoded `quorum::backups::MissingWrite` on a table that is being restored.
     Complete(BackupId, Bytes),
-    /// Ask whether a keyspace may have more replicas than nodes. It needs cluster version 4.
+    /// Ask whether a keyspace may have more replicas than nodes.
     AllowsMissingReplicas,
-    /// Answered by [`Reply::Identity`]. It needs cluster version 5.
+    /// Answered by [`Reply::Identity`].
     Identity,
-    /// Like [`Self::Report`], with the id and the name of the location. It needs cluster version 5.
+    /// Like [`Self::Report`], with the id and the name of the location.
     ReportOf(BackupId, String, CaptureReport),
-    /// Expect no further reports about this location. [`Reply::Flag`] says if the node did. It needs cluster version 5.
+    /// Expect no further reports about this location. [`Reply::Flag`] says if the node did.
     Retire(BackupId),
-    /// [`Reply::Flag`] says whether clients must log in. It needs cluster version 5.
+    /// [`Reply::Flag`] says whether clients must log in.
     HasLogins,
     /// Like [`Self::Describe`], without the metadata and the schema. Only a node that serves only hardened tables answers
     /// it, and such a node refuses [`Self::Describe`]. No node can therefore make a backup leave out the other tables.
@@ -158,7 +157,7 @@ pub enum Reply {
     Changes(Changes),
     /// Why the cluster no longer has all changes from that time on.
     Gap(String),
-    /// A piece of an answer that exceeds the limits of the client port. It needs cluster version 4.
+    /// A piece of an answer that exceeds the limits of the client port.
     Piece(Piece),
     /// One of the groups cannot be read, while the others may be.
     Hindered(Hindrance),

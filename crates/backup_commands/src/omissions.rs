@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// The replication groups that cannot be read, each with the cause.
 pub(crate) type Troubled = BTreeMap<u8, String>;
 
-/// What a full backup may leave out. It needs cluster version 4.
+/// What a full backup may leave out.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tolerance {
     /// The groups whose changes the capture cannot read.

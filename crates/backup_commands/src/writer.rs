@@ -193,7 +193,7 @@ impl Writer {
         ))
     }
 
-    async fn lock(&self) -> Result<(BucketLock, Option<FileVersion>), Error> {
+    async fn read_lock(&self) -> Result<(BucketLock, Option<FileVersion>), Error> {
         Ok(match self.location.store.get(self.location.path(bucket_lock::FILE)).await? {
             // A directory that was copied into the bucket may have brought its empty lock file.
             Some((bytes, version)) => (BucketLock::decode(&bytes).unwrap_or_default(), Some(version)),
@@ -202,7 +202,7 @@ impl Writer {
     }
 
     async fn own_lock(&self) -> Result<(BucketLock, Option<FileVersion>), Error> {
-        let (lock, seen) = self.lock().await?;
+        let (lock, seen) = self.read_lock().await?;
         if lock.holder != Some(self.id) {
             return Err(Error::Contended(format!("{}: {TAKEN_OVER}", self.location.name(""))));
         }
@@ -231,7 +231,7 @@ impl Writer {
         let mut contender = Contender::new(self.id);
         let mut has_waited = false;
         loop {
-            let (found, seen) = self.lock().await?;
+            let (found, seen) = self.read_lock().await?;
             match contender.step(env.now().mono, &found) {
                 Claim::Refused => return Ok(None),
                 Claim::Take(lock) => {

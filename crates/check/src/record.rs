@@ -1,4 +1,4 @@
-//! What the checks of a cluster have found, and when the next scheduled one is due. It needs cluster version 5.
+//! What the checks of a cluster have found, and when the next scheduled one is due.
 //!
 //! Every node persists the record and sends it to its peers. Records merge in any order, so a check through any node raises
 //! and clears the alarm on all.

@@ -163,7 +163,7 @@ fn two_partitions_that_share_one_row_of_a_view_are_a_difference() {
     let mut cluster = Replicas::new(3, 3);
     cluster.run("CREATE TABLE z (p decimal PRIMARY KEY, v int)");
     let query = "SELECT * FROM z WHERE p IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, p)";
-    cluster.run_at(&format!("CREATE MATERIALIZED VIEW zv AS {query}"), protocol::ClusterVersion::V4);
+    cluster.run_old_ddl(&format!("CREATE MATERIALIZED VIEW zv AS {query}"), 4);
     cluster.build(&format!("CREATE MATERIALIZED VIEW with_tie_breaker AS {query}"));
     cluster.run("INSERT INTO z (p, v) VALUES (1.0, 5)");
     assert_eq!(found(&cluster.check()), [""; 0]);

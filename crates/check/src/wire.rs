@@ -1,4 +1,4 @@
-//! The requests of `accordd check` on the client port. They need cluster version 5.
+//! The requests of `accordd check` on the client port.
 
 use crate::{Progress, Report};
 use protocol::message::Service;

@@ -23,7 +23,7 @@ fn carrying(state: &[u8]) -> RequestOptions {
 
 impl Session {
     /// Opens a snapshot of all transactional tables. It has every transaction that was acknowledged before this call,
-    /// and none that begins after it. It needs cluster version 5.
+    /// and none that begins after it.
     pub async fn start_read_only(&self) -> Result<Snapshot, Error> {
         let response = self.query("START TRANSACTION READ ONLY", &[], &carrying(&[])).await?;
         Ok(Snapshot { session: self.clone(), options: carrying(response.transaction_state(&[])?) })

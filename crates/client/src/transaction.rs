@@ -157,8 +157,8 @@ impl Transaction {
 }
 
 impl Session {
-    /// Runs `body` as a strictly serializable transaction, and commits it if `body` returns `Ok`. It needs cluster
-    /// version 4. Only the statements that go through the [`Transaction`] belong to it.
+    /// Runs `body` as a strictly serializable transaction, and commits it if `body` returns `Ok`. Only the statements
+    /// that go through the [`Transaction`] belong to it.
     ///
     /// After a conflict or a transient failure, `body` runs again, up to 32 times in all. The pause in between is random,
     /// up to a limit that doubles from 2 ms to 1 s. So `body` should have no effect outside the transaction.

@@ -26,7 +26,7 @@ pub enum Change {
     Withdraw(NodeId),
     /// Gives the cluster an identity with this time, unless it has one. Only a node asks for it.
     Identify(protocol::Hlc),
-    /// Stores what a check has found. Only a node asks for it, from cluster version 6 on.
+    /// Stores what a check has found. Only a node asks for it.
     Judge(Box<protocol::Judgement>),
     /// Begins to fence nodes that are down. Released nodes cannot decode it.
     Fence(NodeSet),

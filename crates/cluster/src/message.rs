@@ -42,10 +42,10 @@ pub struct Status {
     pub streamed: Epoch,
     /// Of the move in progress: the shards that it has received, their total, and the bytes since its start.
     pub streaming: (u32, u32, u64),
-    /// Rises while it merges quorum tables or erases rows, on which a move may wait. It is sent from cluster version 3 on.
+    /// Rises while it merges quorum tables or erases rows, on which a move may wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work: Option<u64>,
-    /// Set while it compares its stale rows with another replica's, which needs cluster version 4. `work` is then set too.
+    /// Set while it compares its stale rows with another replica's. `work` is then set too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin: Option<Rejoin>,
 }

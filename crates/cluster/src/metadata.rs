@@ -80,10 +80,10 @@ pub struct Metadata {
     pub members: BTreeMap<NodeId, Member>,
     /// The move in progress.
     pub moving: Option<Move>,
-    /// Replicas may remove the feed's changes that executed before this time. It needs cluster version 3.
+    /// Replicas may remove the feed's changes that executed before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed_floor: Option<Hlc>,
-    /// The cluster's identity. It needs cluster version 5. If it is set, so is `feed_floor`.
+    /// The cluster's identity. If it is set, so is `feed_floor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
     /// Whether the metadata's replicas are chosen so that no data centre or rack has half of them. Nodes of earlier

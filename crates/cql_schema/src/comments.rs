@@ -1,4 +1,4 @@
-//! Comments on keyspaces, user types, fields and columns. They need cluster version 4.
+//! Comments on keyspaces, user types, fields and columns.
 //!
 //! ```text
 //! keyspace's comments   keyspace | type:NAME | field:POSITION:TYPE

@@ -31,7 +31,7 @@ use cql_value::UserType;
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::{At, Class, Error};
 use imbl::OrdMap;
-use protocol::{Blob, ClusterVersion, TableId};
+use protocol::{Blob, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ pub(crate) const DDL_V5: u8 = 5;
 /// Like [`DDL_V5`], with strict tables. Only statements that need it use it.
 pub(crate) const DDL_V6: u8 = 6;
 
-/// Flag in the version of a body that may write itself in place of the whole schema. It needs cluster version 3.
+/// Flag in the version of a body that may write itself in place of the whole schema.
 pub(crate) const DDL_LOGGED: u8 = 0x80;
 
 /// Whether this build can execute a body of this version.
@@ -323,35 +323,27 @@ impl Change {
 }
 
 impl Ddl {
-    /// Validates the statement and encodes it as a transaction body that every node of the cluster can execute.
-    pub fn encode(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
-        self.check_v4(cluster)?;
-        self.check_v5(cluster)?;
-        self.check_v6(cluster)?;
-        self.validate(schema, cluster)?;
-        if cluster >= ClusterVersion::V5
-            && let Some(extended) = self.at_v5(schema)
-        {
-            return extended.encode_valid(schema, cluster);
+    /// Validates the statement and encodes it as a transaction body.
+    pub fn encode(&self, schema: &Schema) -> Result<Blob, Error> {
+        self.validate(schema)?;
+        if let Some(extended) = self.at_v5(schema) {
+            return Ok(extended.encode_valid(schema));
         }
-        if cluster >= ClusterVersion::V3
-            && let Some(online) = self.with_online_mode()
-        {
-            return online.encode(schema, cluster);
+        if let Some(online) = self.with_online_mode() {
+            return online.encode(schema);
         }
-        if cluster >= ClusterVersion::V3
-            && let Some(active) = self.with_active_feed()
-        {
-            return active.encode_valid(schema, cluster);
-        }
-        self.encode_valid(schema, cluster)
+        Ok(self.with_active_feed().as_ref().unwrap_or(self).encode_valid(schema))
     }
 
-    /// The body of the transaction on the schema that starts or stops the capture of all transactional tables. It needs
-    /// cluster version 3.
+    /// The statement as it is, in a body that is executed by the rules of `version`.
+    pub fn body(&self, version: u8) -> Blob {
+        let bytes = rmp_serde::to_vec(self).expect("encoding a DDL statement into a vector cannot fail");
+        Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() }
+    }
+
+    /// The body of the transaction on the schema that starts or stops the capture of all transactional tables.
     pub fn capture_all(is_on: bool) -> Blob {
-        let bytes = rmp_serde::to_vec(&Self::CaptureAll(is_on)).expect("encoding into a vector cannot fail");
-        Blob { kind: crate::BLOB_DDL, version: DDL_V3 | DDL_LOGGED, bytes: bytes.into() }
+        Self::CaptureAll(is_on).body(DDL_V3 | DDL_LOGGED)
     }
 
     /// The same statement with a `cdc = true` that takes effect, if it sets that option.
@@ -368,29 +360,22 @@ impl Ddl {
         crate::feed::activate_feed(options).then_some(ddl)
     }
 
-    fn encode_valid(&self, schema: &Schema, cluster: ClusterVersion) -> Result<Blob, Error> {
-        let feature = self.v3_feature(schema);
+    /// A body has the lowest version that can express its statement.
+    fn encode_valid(&self, schema: &Schema) -> Blob {
         let version = match self {
             // Both versions execute these alike.
             Self::DropKeyspace { .. } | Self::DropTable { .. } | Self::Truncate { .. } => DDL_V1,
             _ if self.v6_feature().is_some() => DDL_V6,
             _ if self.v5_feature().is_some() => DDL_V5,
             _ if self.v4_feature().is_some() => DDL_V4,
-            _ if cluster >= ClusterVersion::V3 && (feature.is_some() || self.may_deepen()) => DDL_V3,
-            _ if feature.is_some() => return Err(v3::needs_version_3(&feature.unwrap_or_default())),
-            _ if cluster == ClusterVersion::V1 => DDL_V1,
+            _ if self.v3_feature(schema).is_some() || self.may_deepen() => DDL_V3,
             _ => DDL_V2,
         };
         let ddl = if version >= DDL_V2 { &self.with_v2_order().with_layout() } else { self };
-        let bytes = rmp_serde::to_vec(ddl).expect("encoding a DDL statement into a vector cannot fail");
         // A change to a type changes all its uses, so it can grow the schema far more than the log.
-        // Version 5 writes a snapshot too: the backup commands of 0.4.0 can read that, and it keeps nothing of the old log.
-        let is_logged = cluster >= ClusterVersion::V3
-            && version < DDL_V5
-            && !matches!(self, Self::AlterType { .. })
-            && !self.meets_view_of_v5(schema);
-        let version = if is_logged { version | DDL_LOGGED } else { version };
-        Ok(Blob { kind: crate::BLOB_DDL, version, bytes: bytes.into() })
+        // From version 5 on, a body writes a snapshot too, which keeps nothing of the old log.
+        let is_logged = version < DDL_V5 && !matches!(self, Self::AlterType { .. }) && !self.meets_view_of_v5(schema);
+        ddl.body(if is_logged { version | DDL_LOGGED } else { version })
     }
 
     /// Gives new timeuuid columns and fields Cassandra's sort order.
@@ -571,7 +556,7 @@ mod tests {
     #[test]
     fn a_statement_round_trips_through_its_body() {
         let ddl = testing::ddl(&testing::schema(), testing::ACCOUNTS);
-        let blob = ddl.encode(&testing::schema(), ClusterVersion::LATEST).unwrap();
+        let blob = ddl.encode(&testing::schema()).unwrap();
         assert_eq!(Ddl::decode(&blob.bytes), Some(ddl));
         assert_eq!(Ddl::decode(&blob.bytes[1..]), None);
     }

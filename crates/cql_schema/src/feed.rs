@@ -1,4 +1,4 @@
-//! Which tables the feed captures, and when the schema has changed. It needs cluster version 3.
+//! Which tables the feed captures, and when the schema has changed.
 
 use super::options::parse_boolean;
 use super::{Schema, Storage, Table};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub(crate) const CDC: &str = "cdc";
-/// The table option that adds row images to the feed. It needs cluster version 4.
+/// The table option that adds row images to the feed.
 pub(crate) const ROW_IMAGES: &str = "cdc_row_images";
 
 /// The stored option which shows that `cdc` was set at cluster version 3. Earlier coordinators ignore `cdc`, so it could
@@ -23,7 +23,7 @@ pub struct FeedState {
     /// Whether all transactional tables are captured, for a continuous backup.
     pub captures_all: bool,
     /// Identifies the restore that has filled the cluster, whose id the source of the backup may have too. Cursors depend
-    /// on it. It needs cluster version 4.
+    /// on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<u64>,
 }

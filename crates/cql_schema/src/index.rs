@@ -15,7 +15,7 @@ pub const SIMILARITY_FUNCTION: &str = "similarity_function";
 pub const VECTOR_TUNING: [&str; 5] =
     ["approximate", "maximum_node_connections", "construction_beam_width", "optimize_for", "source_model"];
 
-/// A secondary index. Requires cluster version 2.
+/// A secondary index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Index {
     /// Identifies the stored entries. It is taken from the table ids, and changes when they must be built again.

@@ -12,11 +12,11 @@
 //! Writes may reach a replica in any order, so a log may lack its snapshot or have gaps until all have arrived.
 
 use super::{Schema, stored_version};
-use crate::ddl::{DDL_LOGGED, apply_body};
+use crate::ddl::apply_body;
 use crate::redaction::redacted_statement;
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::Error;
-use protocol::{Blob, Bytes, ChangeKind, ClusterVersion, Hlc, Key, SizeLimits};
+use protocol::{Blob, Bytes, ChangeKind, Hlc, Key, SizeLimits};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -78,24 +78,6 @@ impl<'a> SchemaLog<'a> {
         }
         let change = Reader(self.changes).bytes()?;
         (change.get(size_of::<u64>()) == Some(&TIMED)).then_some(ChangeKind::SchemaStep)
-    }
-
-    /// The cluster version that a build must support to replay the changes. `None` if there are none, or they are damaged.
-    pub fn version_of_changes(self) -> Option<ClusterVersion> {
-        let mut needed = None;
-        let mut rest = Reader(self.changes);
-        while !rest.0.is_empty() {
-            let mut change = Reader(rest.bytes()?);
-            change.u64()?;
-            let mut body_version = change.u8()?;
-            if body_version == TIMED {
-                change.u64()?;
-                body_version = change.u8()?;
-            }
-            // A version of DDL has the number of the cluster version that added it. The log itself needs version 3.
-            needed = needed.max(Some(ClusterVersion::at_most(body_version & !DDL_LOGGED).max(ClusterVersion::V3)));
-        }
-        needed
     }
 
     /// The changes above `version`, encoded.
@@ -266,7 +248,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     /// The writes of `count` statements, and the schema after each.
-    fn history(count: usize, version: ClusterVersion) -> Vec<(Bytes, Schema)> {
+    fn history(count: usize) -> Vec<(Bytes, Schema)> {
         let key = crate::schema_key(3);
         let mut stored = Bytes::from(testing::schema().encode());
         let mut history = vec![(stored.clone(), testing::schema())];
@@ -277,7 +259,7 @@ mod tests {
                 4 => format!("DROP TABLE t{}", number - 4),
                 _ => format!("CREATE TABLE t{number} (id int PRIMARY KEY, v text)"),
             };
-            let body = testing::ddl(&schema, &text).encode(&schema, version).unwrap();
+            let body = testing::ddl(&schema, &text).encode(&schema).unwrap();
             let (next, _) = apply_body(&schema, &body).unwrap();
             let write = next.write_after(&stored, &body);
             stored = SchemaLog::merge(&stored, &write).unwrap().into();
@@ -289,18 +271,13 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_statement_do_not_grow_with_the_schema() {
-        let written = |count| history(count, ClusterVersion::V3).iter().map(|(write, _)| write.len()).sum::<usize>();
+        let written = |count| history(count).iter().map(|(write, _)| write.len()).sum::<usize>();
         assert!(written(2000) <= 12 * written(200), "{} after {}", written(2000), written(200));
     }
 
     #[test]
-    fn earlier_cluster_versions_write_only_snapshots() {
-        assert!(history(50, ClusterVersion::V2).iter().all(|(write, schema)| **write == schema.encode()));
-    }
-
-    #[test]
     fn a_logged_change_is_pinned() {
-        let (write, schema) = history(50, ClusterVersion::V3).remove(45);
+        let (write, schema) = history(50).remove(45);
         let mut pinned = [&[2][..], &schema.version.to_be_bytes(), b"\x00\x1f", &schema.version.to_be_bytes()].concat();
         pinned.extend(b"\x81\x81\xa9DropTable\x93\xa4bank\xa3t40\xc2");
         assert_eq!(write.escape_ascii().to_string(), pinned.escape_ascii().to_string());
@@ -308,7 +285,7 @@ mod tests {
 
     #[test]
     fn writes_in_any_order_give_only_schemas_that_have_existed() {
-        let history = history(40, ClusterVersion::V3);
+        let history = history(40);
         // Most orders send the same bytes between the same versions, and replaying them is slow.
         let passed = RefCell::new(BTreeSet::new());
         proptest!(ProptestConfig::with_cases(32), |(order in Just(Vec::from_iter(0..=40)).prop_shuffle())| {

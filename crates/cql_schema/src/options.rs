@@ -21,10 +21,10 @@ pub(super) const GC_GRACE: &str = "gc_grace_seconds";
 
 pub(super) const GC_GRACE_DEFAULT: &str = "864000";
 
-/// The table option that makes a transactional table keep its tombstones. It needs cluster version 3.
+/// The table option that makes a transactional table keep its tombstones.
 pub(crate) const KEEP_DELETIONS: &str = "keep_deletions";
 
-/// `accordd import` refuses to write to a table that has it. It needs cluster version 4.
+/// `accordd import` refuses to write to a table that has it.
 pub(crate) const IMPORT_FINISHED: &str = "import_finished";
 
 /// Whether an overflow or arithmetic on null is an error. The value `true` needs cluster version 6.
@@ -33,7 +33,7 @@ pub(crate) const STRICT: &str = "strict";
 /// How a table that is not transactional stores `strict = true`, which the rules of stored DDL refuse for it.
 pub(crate) const STRICT_BY_DEFAULT: &str = "default";
 
-/// How old a SELECT at LOCAL_ONE or LOCAL_QUORUM may be, or `off`. It needs cluster version 6.
+/// How old a SELECT at LOCAL_ONE or LOCAL_QUORUM may be, or `off`.
 pub(crate) const LOCAL_READS: &str = "local_reads";
 
 /// The longest TTL in seconds: 20 years.

@@ -1,38 +1,8 @@
-//! The DDL statements that every node can execute at cluster version 1.
+//! The DDL statements that a body of version 1 may hold.
 
+use crate::Table;
 use crate::ddl::{Ddl, TableChange};
-use crate::options::{self, DEFAULT_TTL};
-use crate::{Setting, Table};
 use cql_value::Type;
-use cql_value::error::{At, Error};
-
-/// Options that the first release refuses, and that can therefore be validated at every cluster version.
-const LATER_OPTIONS: [&str; 5] = ["auto_repair", DEFAULT_TTL, "extensions", "id", "memtable"];
-
-/// Refuses what a node of the first release could not execute, and accepts all that it accepts.
-pub(crate) fn validate(ddl: &Ddl) -> Result<(), Error> {
-    let too_early = |what: &str| {
-        Error::invalid(
-            At::NOWHERE,
-            format!("{what} requires cluster version 2; upgrade and start every node, then retry"),
-        )
-    };
-    if let Some(feature) = later_feature(ddl) {
-        return Err(too_early(feature));
-    }
-    let (Ddl::CreateTable { table: Table { options, .. }, .. }
-    | Ddl::AlterTable { change: TableChange::With { options, .. }, .. }) = ddl
-    else {
-        return Ok(());
-    };
-    for (name, text) in options.iter().filter(|(name, _)| LATER_OPTIONS.contains(&name.as_str())) {
-        // A node of the first release would coordinate writes that never expire.
-        if options::parse(name, text)? != Setting::Int(0) && name == DEFAULT_TTL {
-            return Err(too_early(DEFAULT_TTL));
-        }
-    }
-    Ok(())
-}
 
 /// Whether a body of version 1 may hold the statement.
 pub(crate) fn can_encode(ddl: &Ddl) -> bool {

@@ -1,4 +1,4 @@
-//! Materialized views and unique indexes as the schema stores them. They need cluster version 4.
+//! Materialized views and unique indexes as the schema stores them.
 //!
 //! A view is a table whose columns have the ids of their namesakes in its *base* table. A unique index is a hidden view:
 //! its partition key is the indexed value in ordered bytes, and its other columns hold the primary key of the base row.

@@ -44,7 +44,7 @@ pub(crate) async fn names(link: &mut Link) -> Result<Names, Error> {
     let rows = select(link, "SELECT column_name FROM system_schema.columns").await?;
     let columns = each(&rows, |row| text(row, 0)).into_iter().map(quote).collect();
     let roles = roles(link).await.unwrap_or_default();
-    Ok(Names { keyspaces, tables, columns, roles, used: link.keyspace().map(name) })
+    Ok(Names { keyspaces, tables, columns, roles, used: link.keyspace().map(quote_name) })
 }
 
 /// Returns the roles that the user may see, or `None` without a login.

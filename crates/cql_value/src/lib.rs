@@ -105,13 +105,13 @@ pub enum Type {
     User(std::sync::Arc<UserType>),
     /// A value that can only be replaced as a whole.
     Frozen(Box<Self>),
-    /// A timeuuid whose last 8 bytes sort as signed bytes, as in Cassandra. Requires cluster version 2.
+    /// A timeuuid whose last 8 bytes sort as signed bytes, as in Cassandra.
     ///
     /// The order is part of stored keys, so columns that were created as [`Self::TimeUuid`] keep that type.
     SignedTimeUuid,
-    /// Months, days and nanoseconds. Requires cluster version 2.
+    /// Months, days and nanoseconds.
     Duration,
-    /// A fixed number of elements, none of them null. Requires cluster version 2.
+    /// A fixed number of elements, none of them null.
     Vector(Box<Self>, u16),
 }
 

@@ -4,8 +4,8 @@ use crate::{CaptureRead, Captured, Context, Cursor, Env, Error, History, Positio
 use cql_txn::{Action, Ddl, Keyspace, Layout, Schema, apply_ddl, schema_key};
 use protocol::message::{EntryPosition, Message, Piece, ReadResolved, Reply, ReplyVerb, ResolvedPage, Verb};
 use protocol::{
-    Ballot, Bytes, CHANGES_TABLE, ChangeKey, ChangeKind, ClusterVersion, Epoch, Hlc, Key, Micros, NoHooks, NodeClock,
-    NodeId, Now, Timestamp, Topology, first_time_at,
+    Ballot, Bytes, CHANGES_TABLE, ChangeKey, ChangeKind, Epoch, Hlc, Key, Micros, NoHooks, NodeClock, NodeId, Now,
+    Timestamp, Topology, first_time_at,
 };
 use std::collections::BTreeSet;
 
@@ -147,7 +147,7 @@ fn add_keyspace(schema: &mut Schema, name: &str, group: u8) {
     ] {
         let prepared = cql_txn::prepare(&cql_txn::parse(&text).unwrap(), schema, None).unwrap();
         let Action::Ddl(ddl) = prepared.action() else { panic!("{text} is no DDL") };
-        let body = ddl.encode(schema, ClusterVersion::LATEST).unwrap();
+        let body = ddl.encode(schema).unwrap();
         *schema = apply_ddl(schema, &rmp_serde::from_slice::<Ddl>(&body.bytes).unwrap()).unwrap().0;
     }
     schema.keyspaces[name].replication.layout = Some(Layout { group, ..Layout::default() });

@@ -221,7 +221,7 @@ impl Draft {
     }
 
     /// Begins to revoke a client's write access to the tables of `scope`, or to all tables, without a clock. A
-    /// [`super::Rollout`] countersigns its writes and ends the revocation. Requires cluster version 3.
+    /// [`super::Rollout`] countersigns its writes and ends the revocation.
     pub fn freeze(&mut self, client: &str, scope: Option<&str>, admin: &AdminSecret) -> Result<(), String> {
         let client = self.client(client)?;
         self.freeze_grants(scope, admin, |holder, _| holder == client)

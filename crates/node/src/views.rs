@@ -58,7 +58,6 @@ async fn drive(views: &Views, mut builder: Builder) {
             report_at = None;
         }
         builder.set_rate(views.view.reloaded.load().cluster.stream_rate);
-        builder.set_cluster_version(*views.view.cluster_version.borrow());
         let statuses = views.topology.statuses();
         let cluster = views.view.cluster.load_full();
         let able = || statuses.iter().filter(|(id, status)| status.is_able && views.view.presence.counts_on(**id));

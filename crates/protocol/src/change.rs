@@ -1,4 +1,4 @@
-//! The keys under which replicas keep captured writes for the feed. They need cluster version 3.
+//! The keys under which replicas keep captured writes for the feed.
 //!
 //! A change is stored and streamed as the only entry of a partition of [`CHANGES_TABLE`], with the routing key of the
 //! partition that it wrote. Unlike rows, changes sort by their partition key alone:

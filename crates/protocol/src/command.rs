@@ -82,13 +82,13 @@ pub struct CommandDiff {
     /// Other commands that reach `durability`. A delta that has them sets no other field.
     #[serde(skip)]
     pub also_durable: Option<Vec<TxnId>>,
-    /// What to add to the parts of a split bundle. It needs cluster version 4.
+    /// What to add to the parts of a split bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parts: Option<Arc<Parts>>,
     /// The bytes of the body that the writes of `outcome` lack. Only a delta in the journal has any.
     #[serde(skip)]
     pub excerpts: Option<Arc<Vec<Excerpt>>>,
-    /// Replaces `deps`, and only in the journal. It needs cluster version 5.
+    /// Replaces `deps`, and only in the journal.
     #[serde(skip)]
     pub indexed_deps: Option<Arc<IndexedDeps>>,
     /// Set only in the journal, in a shared record and in a delta that refers to one.

@@ -48,7 +48,7 @@ impl SizeLimits {
     /// The limits that every release applies.
     pub const STANDARD: Self = Self { read: 12 << 20, outcome: 8 << 20 };
 
-    /// Enough for the largest value that a request can hold. They need cluster version 3.
+    /// Enough for the largest value that a request can hold.
     pub const LARGE: Self = Self { read: 20 << 20, outcome: 20 << 20 };
 }
 

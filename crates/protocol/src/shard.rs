@@ -19,7 +19,7 @@ pub struct Replicas {
     /// Those that count as failed for ever, because the others collect garbage without them; at most a minority.
     pub fenced: NodeSet,
     /// Those that were down when the electorate was chosen without them. They still count for slow quorums.
-    /// It needs cluster version 6, and is not encoded if empty.
+    /// It is not encoded if empty.
     #[serde(default)]
     pub absent: NodeSet,
     /// Whether no replica casts a fast-path vote, so that any majority resolves a time.
@@ -149,10 +149,10 @@ pub struct Placement {
     /// The replicas that the shard is moving to. Unless they are learning, every round needs a quorum of them too.
     pub pending: Option<Replicas>,
     /// Whether no round needs the pending replicas yet. They apply every transaction and take part in sync points.
-    /// It needs cluster version 3, and is not encoded if false.
+    /// It is not encoded if false.
     #[serde(default)]
     pub is_learning: bool,
-    /// The latest placement is always open. It needs cluster version 6, and is not encoded if open.
+    /// The latest placement is always open. It is not encoded if open.
     #[serde(default)]
     pub sealing: Sealing,
     /// The keys that have not reached `sealing`, sorted. It needs cluster version 7, and is not encoded if empty.
@@ -248,7 +248,7 @@ pub struct Shard {
     /// Whether the shard takes no new transactions, because no keyspace uses it.
     pub is_closed: bool,
     /// Whether the shard counts as blocked, because it has a transaction that waits for an unavailable shard.
-    /// It needs cluster version 5, and is not encoded if false.
+    /// It is not encoded if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stalled: bool,
 }

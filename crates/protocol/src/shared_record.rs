@@ -1,4 +1,4 @@
-//! Journals a transaction's definition and outcome once for all stores of a node. It needs cluster version 5.
+//! Journals a transaction's definition and outcome once for all stores of a node.
 //!
 //! The first store to journal one of them appends a *shared record*. The delta of each store comes later in the journal,
 //! and only *refers* to that record.

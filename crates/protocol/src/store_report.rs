@@ -64,14 +64,14 @@ pub struct StoreReport {
     pub gc_before: Option<Hlc>,
     /// No transaction is unfinished, or can start, on a table that this version of the schema has dropped.
     pub schema_drained: u64,
-    /// No id that the store has voted for, accepted or seen decided is above this. It is sent from cluster version 3 on.
+    /// No id that the store has voted for, accepted or seen decided is above this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supported: Option<Hlc>,
     /// The store refuses the writes that lack a generation of this version of the schema, and has finished those that it
-    /// has supported. It is sent only while a table has a generation, which needs cluster version 4.
+    /// has supported. It is sent only while a table has a generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub views_enforced: Option<u64>,
-    /// [`Self::drops`] and [`Self::generations`], while either excepts a group. It is sent from cluster version 5 on.
+    /// [`Self::drops`] and [`Self::generations`], while either excepts a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_group: Option<(Enforced, Enforced)>,
     /// The bound of a rebuild whose lost shards have no mark in the topology yet. It is not sent to other nodes.

@@ -49,13 +49,13 @@ pub struct ShardMap {
     pub ring: Vec<(NodeId, Token)>,
     /// Sorted by range, without overlap.
     pub shards: Vec<Shard>,
-    /// The ranges that have started again without their data. It needs cluster version 6, and is not encoded if empty.
+    /// The ranges that have started again without their data. It is not encoded if empty.
     #[serde(default)]
     pub losses: Vec<Loss>,
-    /// Which replicas have wrong or copied rows. It needs cluster version 6, and is not encoded if empty.
+    /// Which replicas have wrong or copied rows. It is not encoded if empty.
     #[serde(default)]
     pub trust: Trust,
-    /// What replicas had promised when an electorate last changed. It needs cluster version 6, and is not encoded until
+    /// What replicas had promised when an electorate last changed. It is not encoded until
     /// an electorate has changed.
     #[serde(default)]
     pub fast_floor: FastFloor,

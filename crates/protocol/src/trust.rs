@@ -1,5 +1,5 @@
 //! What the cluster's metadata knows about the rows of each replica: which are wrong, and which are copies of others.
-//! It needs cluster version 6. `crates/cluster/src/trust.rs` has the changes, and `docs/operate/checking.md` the rules.
+//! `crates/cluster/src/trust.rs` has the changes, and `docs/operate/checking.md` the rules.
 
 use crate::id::NodeId;
 use crate::key::{Key, Range, RoutingKey, TableId, Token};

@@ -6,17 +6,7 @@
 /// build that reads it. The version rises after the last node of a rolling upgrade has restarted, and never falls.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ClusterVersion {
-    /// The formats of the first release.
-    V1 = 1,
-    /// Adds version 2 of plans and DDL statements, and the types that they introduce.
-    V2 = 2,
-    /// Adds the messages and records for clock faults and lost disks.
-    V3 = 3,
-    /// Adds the formats that keep the features of version 3 right beside each other.
-    V4 = 4,
-    /// Adds the formats that tell clusters apart and compare replicas.
-    V5 = 5,
-    /// Adds strict tables, and the stored marks of lost and suspect replicas.
+    /// The formats of the last release.
     V6 = 6,
     /// Adds the formats that make the defaults safe.
     V7 = 7,
@@ -37,16 +27,8 @@ impl ClusterVersion {
     /// The advice in an error about a version above the floor, which a hold on any node can keep from becoming active.
     pub const HOW_TO_RAISE: &str = "finish the upgrade of all nodes first, and remove any [cluster] hold_version";
 
-    /// The newest version of this build that is not above `number`, which a peer has reported.
+    /// The newest version of this build that is not above `number`, which a peer has reported, but at least the floor.
     pub const fn at_most(number: u8) -> Self {
-        match number {
-            0 | 1 => Self::V1,
-            2 => Self::V2,
-            3 => Self::V3,
-            4 => Self::V4,
-            5 => Self::V5,
-            6 => Self::V6,
-            7.. => Self::V7,
-        }
+        if number >= Self::V7 as u8 { Self::V7 } else { Self::V6 }
     }
 }

@@ -212,7 +212,7 @@ impl Cluster {
 }
 
 fn appends_in_order(mutant: Option<Mutant>) -> bool {
-    let mut cluster = Cluster::new(ClusterVersion::V4, mutant);
+    let mut cluster = Cluster::new(ClusterVersion::FLOOR, mutant);
     for n in [1, 3, 5] {
         cluster.alone(&format!("UPDATE t SET l = l + [{n}] WHERE p = 0"));
         assert!(cluster.in_batch(&format!("UPDATE t SET l = l + [{}] WHERE p = 0", n + 1)));
@@ -221,7 +221,7 @@ fn appends_in_order(mutant: Option<Mutant>) -> bool {
 }
 
 fn wins_over_a_future_write_time(mutant: Option<Mutant>) -> bool {
-    let mut cluster = Cluster::new(ClusterVersion::V4, mutant);
+    let mut cluster = Cluster::new(ClusterVersion::FLOOR, mutant);
     cluster.alone("UPDATE t USING TIMESTAMP 4000000000000000 SET v = 1 WHERE p IN (0, 1)");
     assert!(cluster.in_batch("UPDATE t SET v = 2 WHERE p = 0; DELETE FROM t WHERE p = 1"));
     cluster.numbers("v", 0) == [2] && cluster.numbers("v", 1).is_empty()
@@ -238,30 +238,22 @@ fn a_batch_appends_in_order_and_wins_over_a_future_write_time() {
 }
 
 #[test]
-fn a_replay_has_the_form_of_the_version_at_which_its_batch_was_logged_and_changes_nothing_twice() {
-    for (version, replay) in [(ClusterVersion::V3, (9, 1)), (ClusterVersion::V4, (9, 2))] {
-        let mut cluster = Cluster::new(version, None);
-        cluster.is_accord_heard = false;
-        assert!(!cluster.in_batch("UPDATE t SET v = 1, l = l + [1] WHERE p = 0"));
-        assert_eq!(
-            cluster.bodies.remove(0).0,
-            if version == ClusterVersion::V3 { 9 } else { cql_txn::BodyKind::Once.tag() }
-        );
-        cluster.alone("UPDATE t SET v = 2, l = l + [2] WHERE p = 0");
-        cluster.is_accord_heard = true;
-        for node in NODES {
-            cluster.give(node, Input::Version(ClusterVersion::V4));
-        }
-        cluster.wait(4);
-        assert_eq!((cluster.batches_held(), &cluster.bodies[..]), (0, &[replay][..]));
-        assert_eq!([cluster.numbers("v", 0), cluster.numbers("l", 0)], [vec![2], vec![1, 2]]);
-    }
+fn a_replay_changes_nothing_twice() {
+    let mut cluster = Cluster::new(ClusterVersion::FLOOR, None);
+    cluster.is_accord_heard = false;
+    assert!(!cluster.in_batch("UPDATE t SET v = 1, l = l + [1] WHERE p = 0"));
+    assert_eq!(cluster.bodies.remove(0).0, cql_txn::BodyKind::Once.tag());
+    cluster.alone("UPDATE t SET v = 2, l = l + [2] WHERE p = 0");
+    cluster.is_accord_heard = true;
+    cluster.wait(4);
+    assert_eq!((cluster.batches_held(), &cluster.bodies[..]), (0, &[(9, 2)][..]));
+    assert_eq!([cluster.numbers("v", 0), cluster.numbers("l", 0)], [vec![2], vec![1, 2]]);
 }
 
 #[test]
 fn a_batch_is_stalled_only_while_its_replays_fail_with_all_members_up() {
     let stalled = |cluster: &Cluster| cluster.nodes[0].counts().batches_stalled;
-    let mut cluster = Cluster::new(ClusterVersion::V4, None);
+    let mut cluster = Cluster::new(ClusterVersion::FLOOR, None);
     cluster.is_accord_heard = false;
     assert!(!cluster.in_batch("UPDATE t SET v = 1 WHERE p = 0"));
     cluster.give(NODES[0], Input::Live(NODES[..1].iter().copied().collect()));
@@ -279,7 +271,7 @@ fn a_batch_is_stalled_only_while_its_replays_fail_with_all_members_up() {
 
 #[test]
 fn each_of_many_partitions_gets_its_own_statements() {
-    let mut cluster = Cluster::new(ClusterVersion::V4, None);
+    let mut cluster = Cluster::new(ClusterVersion::FLOOR, None);
     let updates = Vec::from_iter((0..1100).map(|p| format!("UPDATE t SET l = l + [{p}] WHERE p = {p}")));
     assert!(cluster.in_batch(&updates.join("; ")));
     assert!(cluster.bodies.iter().all(|(kind, _)| *kind == cql_txn::BodyKind::Once.tag()));
@@ -289,13 +281,13 @@ fn each_of_many_partitions_gets_its_own_statements() {
 #[test]
 fn every_slice_learns_the_cluster_version() {
     let mut told = Vec::new();
-    Slices::new(3).distribute(Input::Version(ClusterVersion::V4), |slice, _| told.push(slice));
+    Slices::new(3).distribute(Input::Version(ClusterVersion::FLOOR), |slice, _| told.push(slice));
     assert_eq!(told, [0, 1, 2]);
 }
 
 #[test]
 fn a_damaged_row_fails_reads_and_is_neither_purged_nor_spread() {
-    let mut cluster = Cluster::new(ClusterVersion::V4, None);
+    let mut cluster = Cluster::new(ClusterVersion::FLOOR, None);
     assert!(cluster.in_batch("UPDATE t SET v = 1 WHERE p = 0"));
     let Bound { keys, body, .. } = cluster.bind("SELECT v FROM q WHERE p = 0");
     let key = &keys[0];
@@ -353,7 +345,7 @@ fn a_narrowed_read_repairs_a_deletion_before_it_returns_it() {
 
 /// Nodes with 150 kB for large reads, and the key and query of a row of `size` bytes.
 fn with_large_row(size: usize) -> (Cluster, Key, Query) {
-    let mut cluster = Cluster::new(ClusterVersion::V4, None);
+    let mut cluster = Cluster::new(ClusterVersion::FLOOR, None);
     cluster.nodes[0].set_read_memory(Some(150_000));
     assert!(cluster.in_batch(&format!("UPDATE q SET s = '{}' WHERE p = 1", "x".repeat(size))));
     let key = cluster.bind("SELECT s FROM q WHERE p = 1").keys.remove(0);

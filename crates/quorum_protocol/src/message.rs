@@ -103,7 +103,7 @@ pub struct Read {
     pub auth: Option<Auth>,
 }
 
-/// Queries of partitions of one hardened table, under one MAC vector. Requires cluster version 3.
+/// Queries of partitions of one hardened table, under one MAC vector.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SharedRead {
     /// Each partition with an encoded [`crate::Query`]. All have the same replicas.
@@ -237,7 +237,7 @@ pub enum Message {
         id: u64,
         interval: Interval,
         leaves: Vec<Digest>,
-        /// The ranges that both nodes replicate, for a receiver that may not know them. Requires cluster version 4.
+        /// The ranges that both nodes replicate, for a receiver that may not know them.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         ranges: Vec<Range>,
     },
@@ -255,18 +255,18 @@ pub enum Message {
     Epoch(u64),
     /// A signed policy.
     Policy(Bytes),
-    /// Reads ranges of a quorum table. Requires cluster version 3.
+    /// Reads ranges of a quorum table.
     ReadRange { id: u64, read: Box<ReadRange> },
     /// The reply to `ReadRange`; `None` if the replica refuses.
     RangeRead { id: u64, found: Option<RangeRead> },
-    /// Reads a page of a table that is changing its mode. Requires cluster version 3.
+    /// Reads a page of a table that is changing its mode.
     FetchPage { id: u64, request: PageRequest },
     /// The reply to `FetchPage`; `None` if the replica refuses.
     Page { id: u64, page: Option<Page> },
     /// Stands in for the reply to any request, if that reply or the request was dropped. A host also makes one in the
     /// name of a peer. Sending one requires cluster version 4.
     Dropped { id: u64, cause: Cause },
-    /// Like `Read`, but an answer of more than `limit` bytes is `Withheld`. Requires cluster version 4.
+    /// Like `Read`, but an answer of more than `limit` bytes is `Withheld`.
     ReadWithin { id: u64, read: Read, form: Form, limit: u32 },
     /// The size of an answer that exceeds the limit of its `ReadWithin`.
     Withheld { id: u64, bytes: u32 },

@@ -35,7 +35,7 @@ pub struct Summary {
     /// The tree holds every write that executed below this time, and may have purged their tombstones. Replay must skip
     /// those writes, or deleted data would return.
     pub horizon: Hlc,
-    /// The groups for which the same holds up to a later time. They need cluster version 5.
+    /// The groups for which the same holds up to a later time.
     pub ahead: GroupHorizons,
     /// The tables that have entries.
     pub tables: BTreeMap<TableId, TableSize>,
@@ -43,7 +43,7 @@ pub struct Summary {
     pub dropped: BTreeSet<TableId>,
     /// The secondary indexes by id. Their keys count like those of a table with that id.
     pub indexes: BTreeMap<TableId, StoredIndex>,
-    /// Whether an index may list an entry with very many terms only once. It needs cluster version 4, and is not stored.
+    /// Whether an index may list an entry with very many terms only once. It is not stored.
     pub limits_terms: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Binds a token to its role, its tables and their definitions. It needs cluster version 6.
+//! Binds a token to its role, its tables and their definitions.
 //!
 //! The secret of the snapshot's id is a digest of the role and the tables. A client that changes either must change the
 //! id too, and no replica has a snapshot with that id. So the nodes need no common key.

@@ -6,12 +6,12 @@ use crate::program::guesser::{Scouted, scouted, working_set_of};
 use crate::program::run::Run;
 use crate::program::{Program, Step, ViewsAndImages, Work, damaged, decode};
 use crate::row::image::CellPosition;
-use crate::row::{Selection, span_of};
+use crate::row::span_of;
 use crate::{Outcome, Rejection, decode_result, result};
 use cql_schema::{Build, Keyspace, Schema, Table};
 use cql_value::error::Error;
 use protocol::message::ListKeys;
-use protocol::{Bytes, ClusterVersion, Key, Range, SOLE_ENTRY, Size, SizeLimits, Token, invariant};
+use protocol::{Bytes, Key, Range, SOLE_ENTRY, Size, SizeLimits, Token, invariant};
 use std::collections::VecDeque;
 
 const LISTED_KEYS: u32 = 4096;
@@ -92,19 +92,12 @@ impl Copy {
         through.max(self.start)
     }
 
-    pub(super) fn next(
-        &mut self,
-        schema: &Schema,
-        keyspace: &Keyspace,
-        view: &Table,
-        version: ClusterVersion,
-    ) -> Result<Progress, Error> {
+    pub(super) fn next(&mut self, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Result<Progress, Error> {
         let base = view.view().and_then(|view| keyspace.tables.get(view.base));
         let base = base.ok_or_else(|| Error::server("its base table does not exist"))?;
         invariant!(self.batch_rows > 0, "every batch makes progress");
         invariant!(self.piece.is_none() || self.batch_rows == 1, "only a single row is split");
-        let is_selective = version >= ClusterVersion::V5;
-        self.may_split = is_selective && view.view().is_some_and(|view| !view.is_unique());
+        self.may_split = view.view().is_some_and(|view| !view.is_unique());
         let mut views_and_images = ViewsAndImages::of(schema, [(keyspace, base)].into_iter())?;
         views_and_images.keep_view(view.id);
         let task = match &self.phase {
@@ -121,7 +114,7 @@ impl Copy {
                 self.phase = Phase::Filling(batch.iter().map(|(_, rows)| rows.end.clone()).collect());
                 let work = Work {
                     steps: vec![self.step(batch)],
-                    is_selective,
+                    is_selective: true,
                     is_abridged: false,
                     views_and_images,
                     commits: true,
@@ -135,7 +128,7 @@ impl Copy {
                 if let Err(failure) = run.step(&program.work.steps[0], false) {
                     self.phase = Phase::Idle;
                     self.on_rejected(failure.into_error(SizeLimits::LARGE));
-                    return self.next(schema, keyspace, view, version);
+                    return self.next(schema, keyspace, view);
                 }
                 BuildTask::Transact(program.bind(&run.working_set.into_footprint(), false))
             }
@@ -158,8 +151,7 @@ impl Copy {
                 let followed = views_and_images.of_table(base.id).ok_or_else(damaged)?;
                 let selection = match self.piece {
                     Some(_) => followed.deciding_for_views(),
-                    None if is_selective => followed.filling(),
-                    None => Selection::WHOLE,
+                    None => followed.filling(),
                 };
                 let fetch = |start: &Bytes| {
                     Fetch::Rows(Rows { start: start.clone(), end: None, backwards: false, limit })

@@ -1,4 +1,4 @@
-//! Deletes from a row whose image or filter columns are too large for one transaction. It needs cluster version 5.
+//! Deletes from a row whose image or filter columns are too large for one transaction.
 //!
 //! A program is *abridged* only after it was refused for its size, so the feed has every image that fits.
 

@@ -1,4 +1,4 @@
-//! What a logged batch leaves in the captured changes, so that a restore can complete it. It needs cluster version 4.
+//! What a logged batch leaves in the captured changes, so that a restore can complete it.
 //!
 //! A write to the request ids is captured if anything follows its record. That suffix is not stored in the rows.
 //!

@@ -5,8 +5,8 @@ use cql_txn::program::{BuildTask, Builder, Guesser, TaskResult, Verdict};
 use cql_txn::{Bound, CqlSemantics, Outcome, Schema, Storage, schema_key};
 use protocol::message::{InspectEntries, KeysListed, ReplyVerb};
 use protocol::{
-    Blob, Bytes, ClusterVersion, Epoch, Hlc, Judgement, Key, MemoryPartition, Micros, NodeId, NodeSet, Rebuilds,
-    Requester, RowAnswer, RowQuery, SOLE_ENTRY, Semantics, Ticket, Timestamp, Token, Topology, TxnId,
+    Blob, Bytes, Epoch, Hlc, Judgement, Key, MemoryPartition, Micros, NodeId, NodeSet, Rebuilds, Requester, RowAnswer,
+    RowQuery, SOLE_ENTRY, Semantics, Ticket, Timestamp, Token, Topology, TxnId,
 };
 use row_store::{Checkpoint, MemoryFiles, Rows, RowsConfig, Snapshot, Started, Summary};
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ impl Replicas {
         };
         // At this version the replication group is the factor, which is what the topology has.
         let replication = format!("{{'class': 'SimpleStrategy', 'replication_factor': {factor}}}");
-        this.run_at(&format!("CREATE KEYSPACE k WITH replication = {replication}"), ClusterVersion::V1);
+        this.run_old_ddl(&format!("CREATE KEYSPACE k WITH replication = {replication}"), 1);
         this.run("CREATE TABLE t (p int, c int, g int, v int, s set<int>, PRIMARY KEY (p, c))");
         this
     }
@@ -85,15 +85,23 @@ impl Replicas {
     }
 
     pub(super) fn run(&mut self, text: &str) {
-        self.run_at(text, ClusterVersion::LATEST);
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &self.schema, Some("k")).unwrap();
+        self.run_bound(text, &prepared.bind(&[], &self.schema).unwrap());
     }
 
-    pub(super) fn run_at(&mut self, text: &str, version: ClusterVersion) {
-        let prepared = cql_txn::prepare_at(&cql_txn::parse(text).unwrap(), &self.schema, Some("k"), version).unwrap();
-        let bound = prepared.bind_at(&[], None, &self.schema, version).unwrap();
+    /// Runs a schema statement as an earlier release has sent it, in a body of this `version`.
+    pub(super) fn run_old_ddl(&mut self, text: &str, version: u8) {
+        let prepared = cql_txn::prepare(&cql_txn::parse(text).unwrap(), &self.schema, Some("k")).unwrap();
+        let cql_txn::Action::Ddl(ddl) = prepared.action() else { panic!("{text} is no DDL") };
+        let mut bound = prepared.bind(&[], &self.schema).unwrap();
+        bound.body = ddl.body(version);
+        self.run_bound(text, &bound);
+    }
+
+    fn run_bound(&mut self, text: &str, bound: &Bound) {
         let mut guesser = bound.program.clone().map(|program| Guesser::new(*program, self.schema.version, 10_000));
         let result = loop {
-            let Some(guesser) = &mut guesser else { break self.transact(&bound) };
+            let Some(guesser) = &mut guesser else { break self.transact(bound) };
             let result = self.transact(&guesser.next_txn().unwrap());
             if guesser.on_result(&result).unwrap() == Verdict::Done {
                 break result;

@@ -63,7 +63,7 @@ fn only_a_whole_check_without_a_difference_verifies_a_copy() {
 fn a_node_with_the_only_replica_of_a_keyspace_is_not_rebuilt() {
     let mut cluster = Replicas::new(3, 3);
     let replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}";
-    cluster.run_at(&format!("CREATE KEYSPACE solo WITH replication = {replication}"), protocol::ClusterVersion::V1);
+    cluster.run_old_ddl(&format!("CREATE KEYSPACE solo WITH replication = {replication}"), 1);
     cluster.run("CREATE TABLE solo.t (p int PRIMARY KEY)");
     cluster.run_without(&[1], INSERT);
     let report = cluster.check();

@@ -8,7 +8,6 @@ use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
 use client_args::Security;
 use cql_server::{CANNOT_CHECK_LOGINS, WAITS_FOR_NODES};
 use node::verdict::{Condition, Level, TAKES_NO_WRITES, not_normal};
-use protocol::ClusterVersion;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;

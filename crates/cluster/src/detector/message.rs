@@ -1,4 +1,4 @@
-//! The probe that every node sends to each peer, from cluster version 5 on. Times are in microseconds.
+//! The probe that every node sends to each peer. Times are in microseconds.
 
 use protocol::message::Service;
 use protocol::{NodeId, NodeSet};
@@ -84,7 +84,7 @@ pub struct Probe {
     pub(super) overdue: u64,
     pub(super) delays: Delays,
     pub(super) opinion: Opinion,
-    /// The time until the sender's next probe, if that is longer than usual. It needs cluster version 6.
+    /// The time until the sender's next probe, if that is longer than usual.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) next_in: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! The messages with which nodes compare their clocks, from cluster version 3 on. Times are in microseconds.
+//! The messages with which nodes compare their clocks. Times are in microseconds.
 
 use protocol::message::Service;
 use serde::{Deserialize, Serialize};

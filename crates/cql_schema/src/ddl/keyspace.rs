@@ -104,31 +104,30 @@ impl Schema {
 mod tests {
     use crate::ddl::apply_body;
     use crate::{Electorate, Schema, testing};
-    use protocol::ClusterVersion::{self, V1, V2};
 
     const SIMPLE: &str = "WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}";
 
-    fn run(schema: &Schema, text: &str, version: ClusterVersion) -> Result<Schema, cql_value::error::Error> {
-        apply_body(schema, &testing::ddl(schema, text).encode(schema, version)?).map(|(schema, _)| schema)
+    fn run(schema: &Schema, text: &str) -> Result<Schema, cql_value::error::Error> {
+        apply_body(schema, &testing::ddl(schema, text).encode(schema)?).map(|(schema, _)| schema)
     }
 
     #[test]
     fn alter_keeps_the_group_and_the_options_that_it_does_not_name() {
-        let old = run(&Schema::new(3), &format!("CREATE KEYSPACE k {SIMPLE}"), V1).unwrap();
+        let create = testing::ddl(&Schema::new(3), &format!("CREATE KEYSPACE k {SIMPLE}"));
+        let (old, _) = apply_body(&Schema::new(3), &create.body(1)).unwrap();
         assert_eq!(old.keyspaces["k"].replication.layout, None);
         let alter = "ALTER KEYSPACE k WITH fast_path = {'size': 3, 'dcs': 'a:2, b:1'}";
-        assert!(run(&old, alter, V1).unwrap_err().to_string().contains("requires cluster version 2"));
         let spread = "ALTER KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'a': 2, 'b': 3}";
-        let new = run(&run(&old, alter, V2).unwrap(), spread, V2).unwrap();
+        let new = run(&run(&old, alter).unwrap(), spread).unwrap();
         let replication = &Schema::decode(&new.encode()).unwrap().keyspaces["k"].replication;
         assert_eq!((replication.group(), replication.factor), (3, 5));
         assert_eq!(replication.electorate(), Electorate { size: 3, data_centres: vec!["b".into(), "a".into()] });
-        assert!(run(&new, &spread.replace("3}", "8}"), V2).unwrap_err().to_string().contains("choose 1 to 9"));
+        assert!(run(&new, &spread.replace("3}", "8}")).unwrap_err().to_string().contains("choose 1 to 9"));
     }
 
     #[test]
     fn keyspaces_get_groups_of_their_own_until_there_are_many() {
-        let create = |schema, nth| run(&schema, &format!("CREATE KEYSPACE k{nth} {SIMPLE}"), V2).unwrap();
+        let create = |schema, nth| run(&schema, &format!("CREATE KEYSPACE k{nth} {SIMPLE}")).unwrap();
         let schema = (0..40).fold(Schema::new(1), create);
         let groups = schema.keyspaces.values().map(|keyspace| keyspace.replication.group());
         assert_eq!(std::collections::BTreeSet::from_iter(groups), (11..43).collect());

@@ -1,10 +1,10 @@
-//! The statements that begin, advance and end a table's change from `'off'` to `'full'`. They need cluster version 3.
+//! The statements that begin, advance and end a table's change from `'off'` to `'full'`.
 
 use super::{Ddl, TableChange};
 use crate::options::KEEP_DELETIONS;
 use crate::{ModeChange, Schema, Storage, Table, TransactionalMode};
 use cql_value::error::Error;
-use protocol::{Blob, ClusterVersion, TableId, Token};
+use protocol::{Blob, TableId, Token};
 use std::collections::BTreeMap;
 
 impl Ddl {
@@ -69,7 +69,7 @@ impl Table {
 pub fn step_body(schema: &Schema, keyspace: &str, table: &Table, next: ModeChange) -> Result<Blob, Error> {
     let change = TableChange::ModeStep { table: table.id, next };
     let ddl = Ddl::AlterTable { keyspace: keyspace.to_owned(), name: table.name.clone(), if_exists: true, change };
-    ddl.encode(schema, ClusterVersion::V3)
+    ddl.encode(schema)
 }
 
 /// Whether `body` is an ALTER that changes the mode of a table with its rows.

@@ -1,4 +1,4 @@
-//! The steps of `ALTER TABLE … DROP column USING TIMESTAMP`. They need cluster version 5.
+//! The steps of `ALTER TABLE … DROP column USING TIMESTAMP`.
 //!
 //! The coordinator *closes* the column, waits until the nodes know that, and looks for a newer value. No node acknowledges
 //! a value for a column that it knows to be closed, so the scan sees every acknowledged one. A column stays closed once it
@@ -89,7 +89,6 @@ mod tests {
     use super::*;
     use crate::ddl::{apply_body, apply_ddl};
     use crate::{Schema, testing};
-    use protocol::ClusterVersion;
 
     fn run(schema: &Schema, text: &str) -> Schema {
         apply_ddl(schema, &testing::ddl(schema, text)).unwrap().0
@@ -104,7 +103,7 @@ mod tests {
     }
 
     fn take(schema: &Schema, step: DropStep) -> Result<Schema, Error> {
-        Ok(apply_body(schema, &ddl(step).encode(schema, ClusterVersion::V5)?)?.0)
+        Ok(apply_body(schema, &ddl(step).encode(schema)?)?.0)
     }
 
     #[test]
@@ -128,17 +127,16 @@ mod tests {
     }
 
     #[test]
-    fn the_steps_are_pinned_and_wait_for_version_5() {
+    fn the_steps_are_pinned() {
         let finish = DropStep::Finish { scanned: 3, micros: 5 };
         for (step, end) in [
             (DropStep::Close, &b"\xa5Close"[..]),
             (DropStep::Reopen, b"\xa6Reopen"),
             (finish, b"\x81\xa6Finish\x92\x03\x05"),
         ] {
-            let body = ddl(step).encode(&open(), ClusterVersion::V5).unwrap();
+            let body = ddl(step).encode(&open()).unwrap();
             let start = b"\x81\xaaAlterTable\x94\xa4bank\xa1t\xc2\x81\xa9TimedDrop\x93\xc2\x91\xa1x";
             assert_eq!((body.version, body.bytes.to_vec()), (5, [start, end].concat()));
-            assert!(ddl(step).encode(&open(), ClusterVersion::V4).is_err());
         }
     }
 }

@@ -68,10 +68,6 @@ impl Ddl {
     }
 }
 
-pub(super) fn needs_version_3(feature: &str) -> Error {
-    invalid(format!("{feature} requires cluster version 3; finish the upgrade of all nodes first"))
-}
-
 /// Executes a version 2 body, with the limits and the error texts of that version.
 pub(super) fn apply_at_v2(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
     if let Ddl::CreateIndex { .. } = ddl {

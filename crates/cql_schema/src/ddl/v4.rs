@@ -1,11 +1,9 @@
 //! Version 4 DDL: comments, views, new tables that have indexes from the start, and two options. Nodes before cluster
 //! version 4 cannot decode the first two, would store the third with wrong ids, and would ignore the options.
 
-use super::{Ddl, TableChange, invalid};
+use super::{Ddl, TableChange};
 use crate::Table;
 use crate::options::IMPORT_FINISHED;
-use cql_value::error::Error;
-use protocol::ClusterVersion;
 
 impl Ddl {
     /// The part of the statement that a node before cluster version 4 could not execute, if any.
@@ -27,16 +25,6 @@ impl Ddl {
                 known.into_iter().find(|(name, _)| options.contains_key(*name)).map(|(_, feature)| feature)
             }
             _ => None,
-        }
-    }
-
-    /// Fails if the statement needs cluster version 4, and `cluster` is lower.
-    pub fn check_v4(&self, cluster: ClusterVersion) -> Result<(), Error> {
-        match self.v4_feature() {
-            Some(feature) if cluster < ClusterVersion::V4 => {
-                Err(invalid(format!("{feature} requires cluster version 4; finish the upgrade of all nodes first")))
-            }
-            _ => Ok(()),
         }
     }
 }

@@ -1,11 +1,9 @@
 //! Version 5 DDL: steps that nodes before cluster version 5 cannot decode, and views that they cannot maintain.
 
-use super::{Ddl, TableChange, ViewChange, invalid};
+use super::{Ddl, TableChange, ViewChange};
 use crate::view::{ALL_COLUMNS, DROPPED, TIE_BREAKER, VERSION_5};
 use crate::{Column, ColumnKind, Schema, Table};
 use cql_value::Type;
-use cql_value::error::Error;
-use protocol::ClusterVersion;
 
 impl Ddl {
     /// The part of the statement that a node before cluster version 5 could not execute, if any.
@@ -56,16 +54,6 @@ impl Ddl {
             _ => return None,
         }
         Some(ddl)
-    }
-
-    /// Fails if the statement needs cluster version 5, and `cluster` is lower.
-    pub fn check_v5(&self, cluster: ClusterVersion) -> Result<(), Error> {
-        match self.v5_feature() {
-            Some(feature) if cluster < ClusterVersion::V5 => {
-                Err(invalid(format!("{feature} requires cluster version 5; {}", ClusterVersion::HOW_TO_RAISE)))
-            }
-            _ => Ok(()),
-        }
     }
 }
 

@@ -40,16 +40,6 @@ impl Ddl {
         }
     }
 
-    /// Fails if the statement needs cluster version 6, and `cluster` is lower.
-    pub fn check_v6(&self, cluster: ClusterVersion) -> Result<(), Error> {
-        match self.v6_feature() {
-            Some(feature) if cluster < ClusterVersion::V6 => {
-                Err(invalid(format!("{feature} requires cluster version 6; {}", ClusterVersion::HOW_TO_RAISE)))
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// The statement that runs in place of this one, if it gives `strict = true` to a table that is not transactional.
     /// From cluster version 7 on, that only restates the default.
     pub fn restating_strict(&self, schema: &Schema, cluster: ClusterVersion) -> Option<Self> {

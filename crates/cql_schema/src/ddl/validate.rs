@@ -7,18 +7,16 @@ use super::{Ddl, TableChange, TypeChange, ViewChange, invalid};
 use crate::{Column, Commented, Keyspace, Schema, Setting, Storage, Table, TransactionalMode, options};
 use cql_value::Type;
 use cql_value::error::{At, Class, Error};
-use protocol::{ClusterVersion, TableId};
+use protocol::TableId;
 use std::collections::BTreeMap;
 
 /// Keyspaces whose reads the client port answers itself, which would hide the user's tables.
 const RESERVED_KEYSPACES: [&str; 3] = ["accord", "system_distributed", "system_views"];
 
 impl Ddl {
-    pub(super) fn validate(&self, schema: &Schema, version: ClusterVersion) -> Result<(), Error> {
-        match version {
-            ClusterVersion::V1 => crate::version1::validate(self),
-            _ => self.validate_storage(schema).and_then(|()| self.validate_v2(schema)),
-        }
+    pub(super) fn validate(&self, schema: &Schema) -> Result<(), Error> {
+        self.validate_storage(schema)?;
+        self.validate_v2(schema)
     }
 
     /// The table that the statement alters, truncates or drops.

@@ -245,9 +245,6 @@ impl<'s> Attempt<'s> {
         let schema = self.server.backend().schema();
         let target = self.target(&schema);
         let statement = self.new_prepared(text, keyspace, target)?;
-        if let Plan::Language(prepared) = statement.plan() {
-            prepared.check_version(self.server.backend().cluster_version())?;
-        }
         self.session.metadata.record_prepare(&statement);
         let version = self.outbox.version();
         let write = |body: &mut Vec<u8>| put_prepared(body, &statement.as_prepared(), version);

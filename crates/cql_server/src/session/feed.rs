@@ -1,7 +1,6 @@
 //! Runs a query of the feed.
 
 use super::{Attempt, Halt};
-use crate::error::Error;
 use crate::limits::load::Weight;
 use crate::local_reply::LocalReply;
 use crate::requests::Phase;

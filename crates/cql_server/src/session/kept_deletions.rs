@@ -48,7 +48,7 @@ pub(super) async fn turn_on(server: &Server, table: TableId) -> Result<(), Error
     let backend = server.backend();
     let schema = backend.ordinary_schema();
     let Some(ddl) = missing_change(&schema, table) else { return Ok(()) };
-    let txn = NewTxn::write(vec![schema_key(schema.largest_group)], ddl.encode(&schema, backend.cluster_version())?);
+    let txn = NewTxn::write(vec![schema_key(schema.largest_group)], ddl.encode(&schema)?);
     let (sender, receiver) = oneshot::channel();
     backend.submit(txn, Box::new(move |answer, _| drop(sender.send(answer))));
     let answer = receiver.await.map_err(|_| unconfirmed())?;

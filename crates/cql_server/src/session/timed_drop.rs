@@ -116,8 +116,7 @@ impl TimedDrop {
 
     async fn take(&self, reply: &mut Reply, step: DropStep) -> Result<TxnResult, Error> {
         let schema = self.server.backend().ordinary_schema();
-        let body =
-            self.ddl.drop_step(step).ok_or_else(internal)?.encode(&schema, self.server.backend().cluster_version())?;
+        let body = self.ddl.drop_step(step).ok_or_else(internal)?.encode(&schema)?;
         let txn =
             NewTxn { wants_trace: reply.wants_trace(), ..NewTxn::write(vec![schema_key(schema.largest_group)], body) };
         transact(reply, txn).await

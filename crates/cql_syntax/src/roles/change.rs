@@ -14,7 +14,7 @@ pub struct RoleOptions {
     pub login: Option<bool>,
     /// SUPERUSER
     pub superuser: Option<bool>,
-    /// OPTIONS, which replaces all limits. It requires cluster version 5, and is not encoded if it is absent.
+    /// OPTIONS, which replaces all limits. It is not encoded if it is absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<RoleLimits>,
 }

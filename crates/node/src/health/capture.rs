@@ -34,7 +34,7 @@ pub(crate) struct CaptureRecord {
     /// When the last report came; `since` without one.
     heard_at: Hlc,
     report: Option<CaptureReport>,
-    /// The name and the record of each location whose command names it, which needs cluster version 5.
+    /// The name and the record of each location whose command names it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     locations: BTreeMap<BackupId, (String, Self)>,
 }

@@ -1,6 +1,6 @@
 //! Tracks which peers take no writes.
 //!
-//! A node that is short of space tells its peers, from cluster version 3 on. Its agent's status cannot serve for that,
+//! A node that is short of space tells its peers. Its agent's status cannot serve for that,
 //! because the node stays able to change the metadata. The notice affects only the verdict on health.
 //!
 //! ```text

@@ -1,5 +1,4 @@
-//! Sends a large message once to each distant data centre, where one of its recipients passes it on to the others. It
-//! needs cluster version 6.
+//! Sends a large message once to each distant data centre, where one of its recipients passes it on to the others.
 //!
 //! ```text
 //! 0xd9 1 | origin u32 | count u8 | (recipient u32 | MAC)* | epoch u64 | message

@@ -123,7 +123,7 @@ fn entries<const N: usize>(payload: &[u8]) -> Option<std::slice::Iter<'_, [u8; N
 /// A version below the floor reads as the floor; `startup::migration` decides whether the node may go on with it.
 fn cluster_version(number: u8) -> Option<ClusterVersion> {
     let is_known = (1..=ClusterVersion::LATEST as u8).contains(&number);
-    is_known.then(|| ClusterVersion::at_most(number).max(ClusterVersion::FLOOR))
+    is_known.then(|| ClusterVersion::at_most(number))
 }
 
 fn watermark_entry(bytes: &[u8; 20]) -> (NodeId, RunPosition) {

@@ -31,7 +31,7 @@ impl Worker {
         let program =
             if txn.kind == TxnKind::Write { Program::around(&txn.keys, &txn.body, &schema) } else { Ok(None) };
         let program = match program {
-            Ok(Some(program)) => program.at(*self.view.cluster_version.borrow()),
+            Ok(Some(program)) => program,
             Ok(None) => return self.transact(txn).await,
             Err(error) => return refused(Reason::Internal, error.message),
         };

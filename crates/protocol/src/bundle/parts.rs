@@ -1,4 +1,4 @@
-//! The parts of a bundle, which can execute and be applied independently. They need cluster version 4.
+//! The parts of a bundle, which can execute and be applied independently.
 //!
 //! Two members are in one *part* if a chain of members with shared keys connects them. These are the only links that
 //! clients have made. A member sees nothing but the data of its keys and the earlier writes to them, so the outcome of a

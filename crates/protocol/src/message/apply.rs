@@ -23,7 +23,7 @@ pub struct Apply {
     pub outcome: Arc<Outcome>,
     /// The definition, where the replica may lack it.
     pub txn: Option<Txn>,
-    /// The bytes of the body that the writes of `outcome` lack. It needs cluster version 5.
+    /// The bytes of the body that the writes of `outcome` lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted: Option<Arc<Omitted>>,
 }

@@ -1,5 +1,4 @@
-//! Messages with which a replica that was fenced finds the entries that differ from another replica's. They need
-//! cluster version 4.
+//! Messages with which a replica that was fenced finds the entries that differ from another replica's.
 
 use super::{EntriesFetched, EntryPosition, FetchEntries};
 use crate::bytes::Bytes;

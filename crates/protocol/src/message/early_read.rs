@@ -1,4 +1,4 @@
-//! Early reads, with which a transaction gets remote data in its PreAccept round. They need cluster version 5.
+//! Early reads, with which a transaction gets remote data in its PreAccept round.
 
 use crate::bytes::Bytes;
 use crate::deps::Deps;

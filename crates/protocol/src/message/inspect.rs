@@ -1,4 +1,4 @@
-//! Messages with which `accordd check` compares the replicas of a table. They need cluster version 5.
+//! Messages with which `accordd check` compares the replicas of a table.
 
 use super::{EntriesHashed, EntryPosition, FetchEntries};
 use crate::key::TableId;

@@ -20,7 +20,7 @@ pub struct ListKeys {
     pub after: Option<Key>,
     /// The maximum number of keys; a replica may return fewer.
     pub most: u32,
-    /// If present, a replica may leave out the keys that the index does not list. Requires cluster version 2.
+    /// If present, a replica may leave out the keys that the index does not list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<IndexLookup>,
 }

@@ -1,4 +1,4 @@
-//! Messages with which a coordinator prepares local reads. They need cluster version 6.
+//! Messages with which a coordinator prepares local reads.
 //!
 //! A *moment* is a snapshot that belongs to no client. Its time is the start of a period, so all nodes share it.
 //! `snapshot::Moments` has the argument.

@@ -17,10 +17,10 @@ pub struct PreAccept {
     pub coordinator_vote: bool,
     /// The privileged coordinator's dependencies, in the with-deps mode.
     pub coordinator_deps: Option<Deps>,
-    /// The replicas that shall also send an [`super::EarlyRead`]. It needs cluster version 5.
+    /// The replicas that shall also send an [`super::EarlyRead`].
     #[serde(default)]
     pub readers: NodeSet,
-    /// Other regions write one of the keys too, so the replica waits for their lower ids. It needs cluster version 6.
+    /// Other regions write one of the keys too, so the replica waits for their lower ids.
     #[serde(default)]
     pub is_contended: bool,
     /// The stamps of the clients' writes, each with its position in a bundle. They need cluster version 7.

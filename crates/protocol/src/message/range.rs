@@ -1,7 +1,7 @@
 //! Range reads: a quorum names the recent writes in a token range, and one replica of each shard then reads the range.
 //!
 //! Each partition is read as by an ephemeral read, but the reader never waits. It leaves a partition unread if it has not
-//! applied a named write there, and the client port reads that one separately. They need cluster version 3.
+//! applied a named write there, and the client port reads that one separately.
 
 use super::list::{KeysListed, ListKeys};
 use crate::bytes::{Blob, Bytes};

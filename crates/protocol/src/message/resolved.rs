@@ -1,4 +1,4 @@
-//! Messages with which the feed reads replicas. They need cluster version 3.
+//! Messages with which the feed reads replicas.
 
 use super::{EntriesFetched, EntryPosition, FetchEntries, Reply};
 use crate::Size;

@@ -1,4 +1,4 @@
-//! Messages that open, read and end a snapshot. They need cluster version 5. The `snapshot` crate has the argument.
+//! Messages that open, read and end a snapshot. The `snapshot` crate has the argument.
 
 use super::{KeysListed, ListKeys, RangeDeps, RangeRead, ReadOk, ReadRange, Survey, Surveyed};
 use crate::bytes::{Blob, Bytes};
@@ -65,11 +65,11 @@ pub enum SnapshotStep {
     Cancel(Option<String>),
     /// [`Self::Pin`] from cluster version 6 on.
     PinFor(SnapshotTerms, SnapshotOrigin),
-    /// The client has come back with the snapshot's token, in a request with this timestamp. It needs cluster version 6.
+    /// The client has come back with the snapshot's token, in a request with this timestamp.
     Resume(Option<i64>),
-    /// The client has been sent the last page, and may still ask for it again. It needs cluster version 6.
+    /// The client has been sent the last page, and may still ask for it again.
     Finish,
-    /// Prepare local reads. The snapshot's id is not used. It needs cluster version 6.
+    /// Prepare local reads. The snapshot's id is not used.
     Survey(Survey),
     /// [`Self::Pin`] of one table, for a [statement snapshot](SnapshotId::of_statements). It needs cluster version 7.
     PinTable(TableId),

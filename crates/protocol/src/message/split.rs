@@ -1,4 +1,4 @@
-//! Messages that split a bundle. They need cluster version 4.
+//! Messages that split a bundle.
 
 use super::Stable;
 use crate::bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Keeps logged batches whole through a backup and a restore. It needs cluster version 4.
+//! Keeps logged batches whole through a backup and a restore.
 //!
 //! A backup takes these steps. Each has ended on all nodes before the next begins.
 //!

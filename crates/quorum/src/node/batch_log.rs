@@ -26,7 +26,7 @@ pub(crate) const RANGE: Range = Range::whole(0);
 
 const FORMAT: u8 = 1;
 
-/// The format with [`Terms`]. It needs cluster version 4.
+/// The format with [`Terms`].
 const FORMAT_2: u8 = 2;
 
 /// The most batches in a node's log, and their size. Each slice has an equal part, but takes one batch of any size.

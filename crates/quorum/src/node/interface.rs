@@ -60,7 +60,7 @@ pub enum Submission {
     ReadWithin(Key, Query, Consistency, usize),
     /// Lists partitions of a quorum table.
     List(ListKeys, Consistency),
-    /// Reads a range of a quorum table. The outcome may be a mere listing. Requires cluster version 3.
+    /// Reads a range of a quorum table. The outcome may be a mere listing.
     ReadRange(Box<RangeRequest>),
     /// Like `List` on all replicas, which then refuse writes to the table for 15 s. Only for cluster version 2.
     Fence(ListKeys),
@@ -73,13 +73,13 @@ pub enum Submission {
         /// Identifies the client's connection. Each has its own budget for the signatures that it causes.
         connection: u64,
     },
-    /// Reads a page from each of these replicas, for a change of mode. Requires cluster version 3.
+    /// Reads a page from each of these replicas, for a change of mode.
     Pages(NodeSet, PageRequest),
     /// Like `Write`, but also waits for a majority of all replicas.
     Commit(Key, Vec<Entry>, Consistency),
     /// Sends nothing. The outcome is `Written` if enough replicas for a `Commit` are connected.
     CheckCommit(Key, Consistency),
-    /// Writes to several partitions of quorum tables through the batch log. Requires cluster version 3.
+    /// Writes to several partitions of quorum tables through the batch log.
     Batch(Vec<(Key, Vec<Entry>)>, Consistency, cql_txn::by_timestamp::WriteOrigin),
 }
 

@@ -86,7 +86,7 @@ pub struct Grant {
     /// The time before which the client may write. The writes that replicas have accepted stay valid afterwards, unless
     /// this is zero.
     pub write_until: u64,
-    /// Whether a revocation of its write access is in progress. Requires cluster version 3.
+    /// Whether a revocation of its write access is in progress.
     #[serde(skip)]
     pub is_frozen: bool,
 }

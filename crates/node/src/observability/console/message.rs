@@ -1,4 +1,4 @@
-//! The messages by which a console asks the other nodes for their reports, from cluster version 3 on.
+//! The messages by which a console asks the other nodes for their reports.
 //!
 //! ```text
 //! request   0xde 1 | 0 | page u8 | number u64 | 1 if the console has asked its viewer for a login, else 0

@@ -1,4 +1,4 @@
-//! The keys and dependencies of version 3, which are most of what a bundle sends. They need cluster version 4.
+//! The keys and dependencies of version 3, which are most of what a bundle sends.
 //!
 //! ```text
 //! key   0 | group 1 | token 8 | table 4 | bytes

@@ -1,4 +1,4 @@
-//! What version 4 leaves out of version 3. It needs cluster version 5.
+//! What version 4 leaves out of version 3.
 //!
 //! ```text
 //! body     0 | blob

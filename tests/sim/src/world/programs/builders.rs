@@ -6,7 +6,7 @@ use crate::checker::Rng;
 use crate::cql::programs::{Attempt, Purpose};
 use cql_txn::program::{Awaited, BuildTask, Builder, TaskResult};
 use protocol::message::{KeysListed, RangeRead};
-use protocol::{ClientOutcome, ClusterVersion, Mutant, NoHooks, NodeId, NodeSet, NotApplied};
+use protocol::{ClientOutcome, Mutant, NoHooks, NodeId, NodeSet, NotApplied};
 use std::collections::BTreeMap;
 
 const POLL_TICKS: u64 = 40;
@@ -90,7 +90,6 @@ impl World<'_> {
                 )
         };
         process.builder.set_rank(rank);
-        process.builder.set_cluster_version(ClusterVersion::LATEST);
         let task = process.builder.poll(now.mono, &host.published, &is_enforced)?;
         builders.last_ticket += 1;
         process.task = Some(builders.last_ticket);

@@ -5,7 +5,7 @@ use super::views::Driven;
 use super::{TableEvent, World};
 use cql_txn::program::Program;
 use protocol::message::{KeysListed, ListKeys, RangeRead};
-use protocol::{Blob, ClientOutcome, ClusterVersion, Key, NodeId, NotApplied, TxnKind};
+use protocol::{Blob, ClientOutcome, Key, NodeId, NotApplied, TxnKind};
 use quorum::conditions::{self, Verdict};
 use quorum::mode_change::TaskResult;
 use quorum::statement::Part;
@@ -76,7 +76,7 @@ impl World<'_> {
             && let Some(program) = Program::around(keys, body, &process.schema).expect("the views are valid")
         {
             self.counters.add("programs: write of the batch log", matches!(waiter, Waiter::BatchLog(_)).into());
-            return self.drive(node, program.at(ClusterVersion::LATEST), waiter);
+            return self.drive(node, program, waiter);
         }
         let ticket = self.wait(node, waiter);
         // The guard is the only key of a transaction that copies nothing.
