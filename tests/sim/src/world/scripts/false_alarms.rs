@@ -73,6 +73,18 @@ fn a_pause_excuses_a_refusal_although_the_node_became_slow_during_it() {
 }
 
 #[test]
+fn a_short_pause_does_not_end_a_longer_one() {
+    let mut world = calm();
+    world.options.fault_end = 1000;
+    let pause = |ticks| Planned { at: 0, node: NODE, fault: Fault::Pause(ticks), class: FaultClass::Pause };
+    world.options.storm.planned = [100, 10].map(pause).into();
+    world.fault(0);
+    let until = world.node(NODE).stall.until;
+    world.fault(1);
+    assert_eq!(world.node(NODE).stall.until, until);
+}
+
+#[test]
 fn a_stall_of_the_journal_excuses_a_refusal_after_its_end() {
     let mut world = calm();
     world.stall_syncs(NODE, true);
