@@ -83,26 +83,29 @@ impl<H: Hooks> Planner<'_, H> {
         if self.obstacles.is_empty() || !self.cluster.bypassed().is_empty() {
             return None;
         }
-        let adapted = |shard: &Shard| self.shrunk(shard).or_else(|| self.slowed(shard)).filter(|_| !shard.is_closed);
-        if self.cluster.topology.shards().iter().all(|shard| adapted(shard).is_none()) {
+        let overdue = having(&self.obstacles, &DOWN, self.urgency.absent_after());
+        let down = having(&self.obstacles, &DOWN, self.urgency.down_after).union(&overdue);
+        let adapted = |shard: &Shard, overdue: &NodeSet| {
+            self.shrunk(shard, overdue, &down).or_else(|| self.slowed(shard)).filter(|_| !shard.is_closed)
+        };
+        if self.cluster.topology.shards().iter().all(|shard| adapted(shard, &overdue).is_none()) {
             return None;
         }
         let mut next = self.metadata().clone();
         cancel_move(&mut next);
         let since = following(&next);
         for shard in &mut next.map.shards {
-            shard.placements.extend(adapted(shard).map(|current| Placement::new(since, current)));
+            // The nodes of a region fall silent moments apart, and one epoch takes them all.
+            shard.placements.extend(adapted(shard, &down).map(|current| Placement::new(since, current)));
         }
         next.map.reshaped = since;
         Some(next)
     }
 
     /// The replicas of `shard` with a new electorate, if it has a newly absent replica and would gain by that.
-    fn shrunk(&self, shard: &Shard) -> Option<Replicas> {
+    /// The `overdue` nodes are those among `down` that have been so for long enough to cause a change.
+    fn shrunk(&self, shard: &Shard, overdue: &NodeSet, down: &NodeSet) -> Option<Replicas> {
         let set = &shard.latest().current;
-        // The nodes of a region fall silent moments apart, and one step takes them all.
-        let overdue = having(&self.obstacles, &DOWN, self.urgency.absent_after());
-        let down = having(&self.obstacles, &DOWN, self.urgency.down_after).union(&overdue);
         let is_agreed = match &self.dispute {
             Some(dispute) => !dispute.is_open && (!set.is_slow || dispute.lasted >= self.urgency.fence_after),
             // Without stuck keys, a transaction that waits for an unavailable shard would keep the earlier placement open.
@@ -113,11 +116,11 @@ impl<H: Hooks> Planner<'_, H> {
             && self.urgency.is_collection_stalled
             && !down.is_empty()
             && shard.placements.len() < PLACEMENTS_MAX
-            && shard.placements.iter().all(|placement| placement.current.has_quorum_without(&down));
+            && shard.placements.iter().all(|placement| placement.current.has_quorum_without(down));
         if !may_shrink {
             return None;
         }
-        let gains = if set.outvotes_recovery(&set.voters().without(&down)) {
+        let gains = if set.outvotes_recovery(&set.voters().without(down)) {
             let in_use = self.cluster.topology.shards().iter().filter(|shard| !shard.is_closed);
             let electors = if set.is_slow { set.voters() } else { set.electorate.without(&set.fenced) };
             // The fast path alone is not worth the rows that a move has streamed. At one site a further round is cheap.
@@ -127,10 +130,10 @@ impl<H: Hooks> Planner<'_, H> {
                 && (self.dispute.is_some() || !self.lacks_quorum_in(in_use))
         } else {
             // The feed stands still. That is the fault of the last change, if a replica has returned since.
-            let cause = if set.absent.without(&down).is_empty() { &overdue } else { &down };
+            let cause = if set.absent.without(down).is_empty() { overdue } else { down };
             cause.without(&set.absent).iter().any(|node| set.has_voter(node))
         };
-        gains.then(|| without(set, &down))
+        gains.then(|| without(set, down))
     }
 
     /// The replicas of `shard` without a fast path, if this node needs that for the feed and no electorate may shrink.

@@ -1,13 +1,15 @@
 //! Single links between regions are cut, in one direction or in both.
 
 use super::regions::{BOUND, in_regions};
-use super::{Outage, Outcome, check};
+use super::{Outage, Outcome, Scene, check};
 use crate::options::TICK;
-use crate::regions::{Cuts, region};
-use crate::script::Ruling;
+use crate::regions::{Cuts, REGIONS, region};
+use crate::reshape::Founding;
+use crate::script::{Ruling, Setting};
 use cluster::Cluster;
 use protocol::message::Message;
 use protocol::{Mutant, NodeId, NodeSet};
+use std::collections::BTreeSet;
 
 /// The link between the first and the second region, both ways.
 const EAST_WEST: Cuts = Cuts(0b001_001);
@@ -42,6 +44,25 @@ fn five_replicas_settle_after_a_few_epochs_under_each_cut_link() {
         // The shards become slow and retire together, but may be sealed and drained in two or three groups.
         assert!(epochs.as_ref().is_ok_and(|epochs| *epochs <= 8), "{cuts:?}: {epochs:?}");
     }
+}
+
+/// Each shard of the lists has one replica in the lost region.
+#[test]
+fn nodes_that_fall_silent_moments_apart_become_absent_in_one_epoch() -> Outcome {
+    let sites = std::array::from_fn(|index| REGIONS[index % REGIONS.len()]);
+    let founding = Founding { layout: Founding::in_regions(9).layout, ..Founding::in_sites(9, 3, sites) };
+    let mut scene = Scene::with_setting(founding, Setting { has_feed: true, ..Setting::default() });
+    let east = scene.east();
+    for node in east.iter() {
+        scene.world.begin_outage(node, Outage::Dead);
+        scene.run_for(30)?;
+    }
+    scene.until("a new electorate", |cluster| !cluster.absent().is_empty())?;
+    let cluster = scene.world.newest_cluster();
+    let latest = cluster.topology.shards().iter().map(|shard| shard.latest());
+    let epochs = BTreeSet::from_iter(latest.filter(|of| !of.current.absent.is_empty()).map(|of| of.since));
+    assert_eq!((cluster.absent(), epochs.len()), (east, 1));
+    scene.end()
 }
 
 #[test]
