@@ -299,6 +299,12 @@ fn random_writes_give_the_same_rows_as_without_views() {
             let texts = Vec::from_iter((0..count).map(|_| draws.statement(timestamp)));
             let [whole, selected] = worlds.each_mut().map(|world| {
                 world.wait(if second == 10 { 10 } else { 1 });
+                let mut texts = texts.clone();
+                if world.schema().table("bank", "by_g").is_none() {
+                    for text in &mut texts {
+                        *text = text.replace("by_g WHERE g = 0", "t WHERE p = 1 AND g = 0 ALLOW FILTERING");
+                    }
+                }
                 let mut seen = Vec::new();
                 if let [text] = &texts[..] {
                     seen.push(format!("{:?}", world.ok(text).outcome));

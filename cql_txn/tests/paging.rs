@@ -337,6 +337,8 @@ fn a_scan_lists_and_reads_each_partition_about_once() {
 #[test]
 fn ranges_return_what_single_reads_return_and_send_only_the_result() {
     let mut pager = Pager::new("ASC");
+    // At the floor the sum may wrap.
+    pager.world.version = ClusterVersion::FLOOR;
     pager.world.ok("CREATE TABLE u (k int PRIMARY KEY, v int, d double) WITH transactional_mode = 'full'");
     let insert = pager.world.prepare("INSERT INTO u (k, v, d) VALUES (?, ?, ?)").unwrap();
     for k in 0..30_000i32 {

@@ -30,7 +30,7 @@ class MistakenUpgrade(unittest.TestCase):
             del cluster.settings[HOLD]
             cluster.configure({})
             cluster.launch(NEW, 3)
-            wait_until("node 3 has started", lambda: "node 3 is ready" in cluster.log(3).rpartition("migrating it")[2])
+            wait_until("node 3 has started", lambda: "node 3 is ready" in cluster.log(3).partition("migrating it")[2])
             cluster.configure({HOLD: FLOOR - 1})
             cluster.launch(OLD, 1)
             wait_until("node 3 has said what to do", lambda: ADVICE in cluster.log(3))

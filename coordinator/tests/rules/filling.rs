@@ -1,7 +1,7 @@
 //! When a bundle waits for more members.
 
 use super::stage::*;
-use coordinator::CoordinatorInput;
+use coordinator::{CoordinatorConfig, CoordinatorInput};
 use protocol::bundle::Bundle;
 use protocol::message::{Delegate, DelegatedResult, DelegatedTxn, Message, Verb};
 use protocol::*;
@@ -82,13 +82,13 @@ fn a_waiting_bundle_outlasts_the_renewal_of_the_clock_reservation() {
 
 #[test]
 fn a_waiting_bundle_does_not_raise_the_limit_at_the_keys_of_one_that_has_begun() {
-    let mut stage = Stage::write_tuned(3, |config| config.key_in_flight_max = 1);
+    let mut stage = Stage::write_over_two_shards();
+    stage.coordinator.reconfigure(&CoordinatorConfig { key_in_flight_max: 1, ..stage.config.clone() });
     report(&mut stage, 100);
     assert_eq!([2, 3, 3].map(|number| arrive(&mut stage, number)), [vec![1], vec![], vec![]]);
-    // Reads have bundles of their own at this version.
-    assert_eq!(begun(&stage.turn(vec![request(TxnKind::Read, 4)])), [1]);
-    stage.turn(vec![request(TxnKind::Read, 4)]);
-    assert_eq!(begun(&stage.wait(stage.config.bundle_wait)), [2], "the second read waits for its key");
+    // The other shard has bundles of its own.
+    assert_eq!([202, 202].map(|number| arrive(&mut stage, number)), [vec![1], vec![]]);
+    assert_eq!(begun(&stage.wait(stage.config.bundle_wait)), [2], "the second write to key 202 waits for the first");
 }
 
 fn request(kind: TxnKind, number: u8) -> CoordinatorInput {

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fields_of_a_shrunken_electorate_are_pinned_and_hidden_from_older_commands() {
+    fn the_fields_of_a_shrunken_electorate_are_pinned() {
         let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
         let mut metadata =
             Metadata::first(ring.iter().map(|(node, _)| (*node, Member::default())).collect(), &ring).unwrap();
@@ -273,7 +273,6 @@ mod tests {
         let shrunken = Replicas { electorate: (1..=2).map(NodeId).collect(), ..all.clone() };
         metadata.map.shards = vec![Shard::new(protocol::Range::whole(3), all)];
         metadata.map.shards[0].placements.push(protocol::Placement::new(Epoch(5), shrunken));
-        let plain = metadata.encode();
 
         let placements = &mut metadata.map.shards[0].placements;
         placements[0].sealing = protocol::Sealing::Drained;
@@ -285,6 +284,7 @@ mod tests {
         assert_eq!(crate::encode(&[], placements).escape_ascii().to_string(), pinned);
         metadata.map.fast_floor = protocol::FastFloor { through: Hlc(7), schema: 8 };
         assert!(crate::encode(&[], &metadata.map).ends_with(b"\x92\x07\x08"));
+        let plain = metadata.encode();
         metadata.identify(Hlc(5), &cql_txn::Schema::new(3));
         metadata.is_spread = true;
         assert!(metadata.encode().ends_with(b"\x92\x05\xc3\xc3"));

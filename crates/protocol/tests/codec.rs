@@ -295,7 +295,12 @@ fn parts() -> bundle::Parts {
 
 fn samples() -> Vec<Message> {
     let scopes = [Scope::Full(route()), Scope::Part(Participants::of_keys(vec![key(2)]))];
-    let requests = verbs().into_iter().zip(scopes.into_iter().cycle());
+    let mut scopes = scopes.into_iter().cycle();
+    // The pinned scopes alternate, and a retired kind stood before `FetchEntries`.
+    let requests = verbs().into_iter().map(|verb| {
+        let scope = scopes.nth(usize::from(matches!(verb, Verb::FetchEntries(_)))).unwrap();
+        (verb, scope)
+    });
     let requests = requests.map(|(verb, scope)| Message::Request(Request { txn_id: id(20), scope, verb }));
     let replies =
         reply_verbs().into_iter().map(|verb| Message::Reply(Reply { txn_id: id(20), ballot: ballot(), verb }));
@@ -326,13 +331,16 @@ fn encoded_diff(diff: &CommandDiff) -> Vec<u8> {
     bytes
 }
 
-/// The samples that have a compact form, with every request also on a full route.
+/// The samples that have had a compact form since its first version, with every request also on a full route.
 fn compact_samples() -> Vec<Message> {
     let on_route = |message| match message {
         Message::Request(request) => Message::Request(Request { scope: Scope::Full(route()), ..request }),
         other => other,
     };
-    samples().into_iter().map(on_route).filter(|message| compact(message)[1] == 2).collect()
+    let pinned = Vec::from_iter(
+        pins(include_str!("golden/compact.txt")).into_iter().take(15).map(|bytes| decode(&bytes).unwrap()),
+    );
+    samples().into_iter().map(on_route).filter(|message| pinned.contains(message)).collect()
 }
 
 #[test]
@@ -376,7 +384,8 @@ fn any_number_of_keys_and_dependencies_comes_back_equal() {
         };
         let verb = apply(Ballot::ZERO, id(21).as_timestamp(), deps, outcome);
         let message = Message::Request(Request { txn_id: id(20), scope, verb });
-        assert_eq!((compact(&message)[1], encoded_diff(&diff)[0]), (version, version));
+        assert_eq!(encoded_diff(&diff)[0], version);
+        assert!(version == 1 || compact(&message)[1] == 4);
         assert_eq!(decode_diff(id(20), &encoded_diff(&diff)), Ok(diff));
         assert_eq!(decode(&compact(&message)), Ok(message));
     }

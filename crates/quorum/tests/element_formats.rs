@@ -75,8 +75,7 @@ fn bodies_and_the_policy_are_pinned() {
 }
 
 #[test]
-fn a_range_deletion_waits_for_cluster_version_3() {
+fn a_range_deletion_is_one_signed_entry() {
     let text = "DELETE FROM k.sym WHERE p = 'p' AND q = 1 AND c = 2";
-    assert!(matches!(signed(policy(), text), Err(Refusal::Invalid(why)) if why.contains("cluster version 3")));
     assert_eq!(signed(policy_with_elements(), text).map(|entries| entries.len()), Ok(1));
 }

@@ -176,7 +176,7 @@ impl Search {
             Mutant::SnapshotReadsStaleRows => (Reshape, None, 10_000, &["T-FEED"]),
             Mutant::ProposesWithoutQuorum => (Reshape, None, 100, &["T-ADMIT"]),
             Mutant::LeaseCountsFromReceipt | Mutant::LeasesNotAwaited => (Reshape, None, 10_000, &["T-SCHEMA"]),
-            Mutant::DropNotAwaited => (Reshape, None, 100, &["T-DROP"]),
+            Mutant::DropNotAwaited => (Reshape, None, 10_000, &["T-DROP"]),
             Mutant::FeedClosesNothing | Mutant::FeedPassesUnfinished | Mutant::FeedTrustsMajority => {
                 (Swarm, None, 5000, &["T-FEED"])
             }

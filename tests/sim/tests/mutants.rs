@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 55] = [
+const ONLY_SCRIPTED: [Mutant; 56] = [
     Mutant::LocalReadSkipsComparison,
     Mutant::LocalReadTrustsClock,
     Mutant::AnyReplicaRulesOutBundle,
@@ -50,6 +50,7 @@ const ONLY_SCRIPTED: [Mutant; 55] = [
     Mutant::LossUnmarked,
     Mutant::LeaseCountsFromReceipt,
     Mutant::LeasesNotAwaited,
+    Mutant::DropNotAwaited,
     Mutant::EarlyReadMissesCollected,
     Mutant::VoterReadsBeforeApplying,
     Mutant::VoterReadIgnoresDeps,
@@ -132,7 +133,10 @@ fn without_comments(source: &str) -> String {
 fn each_bug_that_is_slow_to_find_has_a_script() {
     let scripted =
         Vec::from_iter(SCHEDULES.map(|(mutant, _)| mutant).into_iter().chain(CAUGHT.map(|(_, mutant)| mutant)));
-    let of_moves = without_comments(include_str!("../src/world/changes/scripts.rs"));
+    let of_moves = without_comments(concat!(
+        include_str!("../src/world/changes/scripts.rs"),
+        include_str!("../src/world/changes/scripts/rejoin.rs")
+    ));
     for mutant in SLOW_TO_FIND {
         let is_of_a_move = of_moves.contains(&format!("(Mutant::{mutant:?}, "));
         assert!(scripted.contains(&mutant) || is_of_a_move, "{mutant:?}");

@@ -23,15 +23,7 @@ fn assert_reshaping_is_safe(seeds: u64) {
     for seed in 1..=seeds {
         summary.take(run_seed(seed, &overrides, None));
     }
-    // A run without bundles stays below cluster version 4, where a fenced node erases its rows.
-    for seed in 1..=40 {
-        summary.take(run_seed(seed, &Overrides { has_bundles: Some(false), ..overrides }, None));
-        if summary.counters.get("stale rows erased") > 0 {
-            break;
-        }
-    }
-    let changes =
-        ["node fenced", "node left", "epoch with learners", "entries streamed", "cells outdated", "stale rows erased"];
+    let changes = ["node fenced", "node left", "epoch with learners", "entries streamed", "cells outdated"];
     let mut further = seeds + 1..=seeds + 40;
     for name in changes.into_iter().chain(["job failed", "dropped table refused", "message held for its epoch"]) {
         while summary.counters.get(name) == 0 {

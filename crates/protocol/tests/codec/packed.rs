@@ -119,7 +119,7 @@ fn packed_keys_and_dependencies_of_any_number_and_kind_come_back_equal() {
         let verb =
             Verb::Apply(Apply { ballot: Ballot::ZERO, execute_at: at(), deps, outcome, txn: None, omitted: None });
         let message = Message::Request(Request { txn_id: id(20), scope, verb });
-        assert!(compact(&message)[1] == 3 && compact(&message).len() < compact(&message).len());
+        assert!(compact(&message)[1] == 4 && compact(&message).len() < encoded(&message).len());
         assert_eq!(decode(&compact(&message)), Ok(message));
     }
 }

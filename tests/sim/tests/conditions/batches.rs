@@ -77,8 +77,6 @@ fn a_restarted_node_replays_the_batches_in_its_store() {
 #[test]
 fn a_finished_batch_leaves_the_logs_without_a_replay() {
     let cluster = &mut cluster(None);
-    // Below cluster version 4, neither do replicas that are down keep it there.
-    cluster.connect(&nodes(&[4, 5]));
     let number = cluster.write(A, BATCH, Consistency::ONE);
     assert_eq!(reply(cluster, number), Reply::Plain(Outcome::Written));
     assert_eq!(held(cluster), 0);

@@ -1,7 +1,7 @@
 //! Replicas that have lost their disks.
 
 use super::script::{Script, assert_only_the_mutant_fails, nodes};
-use protocol::{ClusterVersion, Micros};
+use protocol::Micros;
 use quorum::hardened::Mutant;
 use quorum::{Consistency, Input, Outcome};
 
@@ -69,8 +69,6 @@ fn a_refill_takes_the_last_copy_from_a_fenced_node_that_is_stuck_in_an_old_epoch
     script.fence(0);
     script.empty(1);
     script.wait();
-    assert!(script.hosts[1].is_incomplete[0], "an earlier release could not decode the request");
-    script.give(1, Input::Version(ClusterVersion::FLOOR));
     script.pass_tenths(400, &[]);
     assert!(!script.hosts[1].is_incomplete[0] && script.stores(1, 1));
     assert!(script.hosts[1].doubtful.is_empty());

@@ -95,9 +95,14 @@ impl Consumer {
 impl World<'_> {
     /// What the cursors of `node` are bound to.
     pub(super) fn issuer(&mut self, node: NodeId) -> [u8; 16] {
+        let schema = self.host(node).published.clone();
+        self.issuer_with(node, &schema)
+    }
+
+    /// Like [`Self::issuer`], if the node had this schema.
+    pub(super) fn issuer_with(&mut self, node: NodeId, schema: &cql_txn::Schema) -> [u8; 16] {
         let hooks = SimHooks::with_mutant(self.options.mutant);
-        let host = self.host(node);
-        feed::issuer(&host.agent.cluster().metadata.id_for_cursors(CLUSTER_ID), &host.published, &hooks)
+        feed::issuer(&self.host(node).agent.cluster().metadata.id_for_cursors(CLUSTER_ID), schema, &hooks)
     }
 
     /// Asks any node for the next page, unless the consumer is waiting.

@@ -162,10 +162,14 @@ impl<'a> World<'a> {
                 self.ghost.violate(found.checker, format!("in a new cluster, {}", found.verdict));
             }
         }
-        let cursor = Cursor::before(self.capture().promises.reported).encode(&self.issuer(NodeId(1)));
+        let cursor = Cursor::before(self.capture().promises.reported);
         for node in new.world.options.node_ids() {
             let has_tables = new.world.host(node).published.keyspaces.contains_key("lists");
-            if has_tables && Position::parse(&cursor, &new.world.issuer(node)).is_ok() {
+            // The schema must tell the clusters apart even where their identities do not.
+            let issuers = [self.issuer(NodeId(1)), new.world.issuer_with(node, &self.host(NodeId(1)).published)];
+            let own = new.world.issuer(node);
+            let is_accepted = |issuer| Position::parse(&cursor.encode(issuer), &own).is_ok();
+            if has_tables && issuers.iter().any(is_accepted) {
                 self.ghost.violate("T-MIRROR", "a restored cluster accepts a cursor of the old one".to_owned());
             }
         }

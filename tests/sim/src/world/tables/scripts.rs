@@ -183,9 +183,10 @@ fn a_fence_outlasts_a_restart() {
 fn a_new_replica_fences_the_frozen_range() {
     assert_only_the_mutant_fails(Mutant::FenceForgotten, 1000, "is lost", |world| {
         let (_, held) = world.alter_and_hold_copy();
+        let earlier = world.counters.get("move begun");
         world.run_ddl(OWNER, &format!("ALTER KEYSPACE q WITH {}", replicas_in("west", 1)));
         world.await_stable();
-        assert_eq!(world.counters.get("move begun"), 1);
+        assert_eq!(world.counters.get("move begun"), earlier + 1);
         world.insert_now(OUTSIDER, Consistency::QUORUM);
         world.release_copy(held);
     });
