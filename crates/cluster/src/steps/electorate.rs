@@ -27,7 +27,9 @@
 use super::fencing::{DOWN, FAILED, MISSING, Obstacles, Urgency, having};
 use super::{Planner, bypass, cancel_move, following};
 use crate::{Cluster, Metadata};
-use protocol::{FastFloor, Hooks, Key, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Sealing, Shard, StuckKey};
+use protocol::{
+    FastFloor, Hooks, Key, Micros, Mutant, NodeId, NodeSet, Placement, Range, Replicas, Sealing, Shard, StuckKey,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No electorate shrinks in a shard with this many placements. They add up only while one node or another is always down.
@@ -84,7 +86,9 @@ impl<H: Hooks> Planner<'_, H> {
             return None;
         }
         let overdue = having(&self.obstacles, &DOWN, self.urgency.absent_after());
-        let down = having(&self.obstacles, &DOWN, self.urgency.down_after).union(&overdue);
+        // The margin below `absent_after` must exist also if that is shorter than the timeout.
+        let down_after = self.urgency.down_after.min(Micros(self.urgency.absent_after().0 / 2));
+        let down = having(&self.obstacles, &DOWN, down_after);
         let adapted = |shard: &Shard, overdue: &NodeSet| {
             self.shrunk(shard, overdue, &down).or_else(|| self.slowed(shard)).filter(|_| !shard.is_closed)
         };
