@@ -6,10 +6,10 @@ use super::{OK, say};
 use client::{ConnectOptions, ErrorCode, Hardened, HardenedOptions};
 use client_args::{SecurityArgs, read_key_file};
 use cql_server::{
-    Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, PortConfig, PortGroup, PortHandle, QuorumOptions,
-    Reason, Shortfall,
+    Answer, Answered, Backend, ClientPort, NewTxn, NodeInfo, PortConfig, PortGroup, PortHandle, QuorumOptions, Reason,
+    Shortfall,
 };
-use cql_txn::{Allowance, Schema};
+use cql_txn::{Allowance, Ddl, Prepared, Schema};
 use node::Error;
 use protocol::message::{ListKeys, RangeRead};
 use protocol::{NodeId, TxnKind};
@@ -128,7 +128,9 @@ pub(crate) async fn start(args: &Args) -> Result<Running, Error> {
     let mut config = Config::default();
     config.node.memory_max = args.memory_max;
     config.fit_memory(gateway.local_node(), node::memory::host::available());
-    let group = PortGroup::new(PortConfig { is_gateway: true, ..config.port_config() }, 1);
+    // The gateway creates no table, and only confirms that one exists.
+    let ignored_table_options = &["hardened", "hardened_options"];
+    let group = PortGroup::new(PortConfig { ignored_table_options, ..config.port_config() }, 1);
     spawn_local(node::memory::guard::run(Arc::clone(&group), config.node.memory_max));
     let port = ClientPort::in_group(group, 0, Rc::clone(&gateway) as _).with_listener(listener);
     gateway.address.set(port.local_addr().unwrap_or(args.listen));
@@ -165,13 +167,36 @@ fn error_of(error: client::Error, kind: TxnKind, consistency: u16) -> cql_server
     }
 }
 
+/// Lets DDL succeed if it changes nothing, as in an application that replays its schema at startup.
+fn confirm_unchanged(ddl: &Ddl, schema: &Schema) -> Result<(), cql_server::Error> {
+    // A node's checks refuse every ALTER of a hardened table, also one that changes nothing.
+    if !matches!(ddl, Ddl::AlterTable { .. }) {
+        ddl.encode(schema)?;
+    }
+    if ddl.apply_signed(schema)?.keyspaces != schema.keyspaces {
+        // As a missing object, it is tried again with the newest policy.
+        return Err(cql_server::Error::Missing(
+            "run this statement with `accordd hardened ddl`, which signs it".into(),
+        ));
+    }
+    Ok(())
+}
+
 impl Backend for Gateway {
     fn schema(&self) -> Arc<Schema> {
         Arc::clone(self.client.policy().described())
     }
 
-    fn verifies(&self) -> bool {
-        true
+    fn explain_missing(&self, message: String) -> String {
+        format!("{message}; the gateway knows only hardened tables")
+    }
+
+    fn decide_ddl(&self, ddl: &Ddl, schema: &Schema) -> Option<Result<(), cql_server::Error>> {
+        Some(confirm_unchanged(ddl, schema))
+    }
+
+    fn check_hardened(&self, _: &Prepared) -> Result<Option<&'static str>, cql_server::Error> {
+        Ok(None)
     }
 
     fn submit(&self, mut txn: NewTxn, answer: Answered) {
@@ -195,10 +220,6 @@ impl Backend for Gateway {
         });
     }
 
-    fn list_keys(&self, _: ListKeys, _: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
-        answer(Err((Reason::Refused, ONLY_HARDENED.into())));
-    }
-
     fn list_quorum_keys(
         &self,
         list: ListKeys,
@@ -219,10 +240,6 @@ impl Backend for Gateway {
             client.refresh().await;
             renewed(true);
         });
-    }
-
-    fn when_schema_agreed(&self, _: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
-        agreed();
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {

@@ -5,10 +5,9 @@
 #[path = "../tests/one_node/mod.rs"]
 mod one_node;
 
-use cql_server::{Answer, Answered, Backend, ClientPort, Listed, NewTxn, NodeInfo, PortConfig};
+use cql_server::{Answer, Answered, Backend, ClientPort, NewTxn, NodeInfo, PortConfig};
 use cql_txn::Schema;
 use one_node::OneNode;
-use protocol::message::ListKeys;
 use protocol::{Blob, NodeId, TxnId};
 use std::cell::{Cell, RefCell};
 use std::io::{Read, Write};
@@ -67,14 +66,6 @@ impl Backend for Frozen {
             answer(given, txn_trace);
         };
         self.node.submit(txn, Box::new(keep));
-    }
-
-    fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>) {
-        self.node.list_keys(list, body, answer);
-    }
-
-    fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>) {
-        self.node.when_schema_agreed(version, keyspace, agreed);
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {

@@ -69,8 +69,8 @@ pub struct PortConfig {
     pub allows_missing_replicas: bool,
     /// Whether only verifying clients are served, because logins are on and the node has no roles.
     pub takes_only_keys: bool,
-    /// Whether the port is that of a gateway, whose schema is the policy of the hardened tables.
-    pub is_gateway: bool,
+    /// The options that the port drops from a CREATE TABLE.
+    pub ignored_table_options: &'static [&'static str],
     /// The limits of snapshots.
     pub snapshots: crate::SnapshotLimits,
     /// The statement statistics.
@@ -111,7 +111,7 @@ impl Default for PortConfig {
             allows_missing_replicas: false,
             snapshots: crate::SnapshotLimits::default(),
             takes_only_keys: false,
-            is_gateway: false,
+            ignored_table_options: &[],
             statistics: StatisticsConfig::default(),
         }
     }

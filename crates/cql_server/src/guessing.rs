@@ -74,10 +74,10 @@ pub(crate) async fn run(
         schema_version,
         keys_max: server.config().txn_keys_max,
         timeout: micros(server.config().wait_max.saturating_sub(reply.waited)),
-        seed: server.backend().now_us(),
+        seed: server.backend().clock().now_us(),
         transaction,
     };
-    let mut driver = Driver::new(program, options, server.backend().claims());
+    let mut driver = Driver::new(program, options, server.claims());
     // A driver submits, waits and sleeps only while none of its transactions has had an effect, so it may stop there.
     let requests = server.requests();
     let ticket = reply.running.ticket;

@@ -58,8 +58,8 @@ mod one_node;
 mod port_tests;
 
 pub use backend::{
-    Answer, Answered, Backend, Field, Form, Listed, NewTxn, NodeInfo, QuorumOptions, Reason, SchemaState, SizeTable,
-    TxnOutcome, VirtualRow, VirtualTable,
+    Accord, Answer, Answered, Backend, Clock, Feed, Field, Form, Listed, NewTxn, NodeInfo, Peers, QuorumOptions,
+    Reason, Relay, SchemaState, SizeTable, Snapshots, TxnOutcome, VirtualRow, VirtualTable,
 };
 pub use claims::{ClaimsHost, NodeClaims};
 pub use clients::ClientInfo;

@@ -85,7 +85,7 @@ impl LocalReply {
     fn end_trace(&self, error: Option<&Error>) -> Prefix<'static> {
         let Some(traced) = &self.traced else { return Prefix::NONE };
         let details = TraceDetails { summary: TraceDetails::summary_of(error), ..TraceDetails::default() };
-        self.server.traced(traced.finish(self.server.backend().now_us(), &details));
+        self.server.traced(traced.finish(self.server.backend().clock().now_us(), &details));
         Prefix { tracing: Some(traced.id()), ..Prefix::NONE }
     }
 }

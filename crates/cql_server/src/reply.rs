@@ -377,7 +377,7 @@ impl Reply {
                 waiting.agreed(version);
             }
         };
-        server.backend().when_schema_agreed(version, Some(keyspace), Box::new(finish));
+        server.backend().peers().when_schema_agreed(version, Some(keyspace), Box::new(finish));
         if waiting.borrow().is_none() {
             return;
         }
@@ -436,7 +436,7 @@ impl Reply {
             // A role that only writes must not learn how many rows its statement has met.
             self.details.rows =
                 (self.kind != TxnKind::Write).then(|| [self.meter.all_rows_read(), self.meter.rows as u64]);
-            self.server.traced(traced.finish(self.server.backend().now_us(), &self.details));
+            self.server.traced(traced.finish(self.server.backend().clock().now_us(), &self.details));
         }
     }
 

@@ -336,9 +336,10 @@ fn list_keys(
     answer: impl FnOnce(Result<RangeRead, Error>) + 'static,
 ) {
     let of_accord = |listed: Listed| listed.map_err(|(reason, text)| not_applied(reason, text));
-    match quorum {
-        Some(options) => backend.list_quorum_keys(list, body, options, Box::new(answer)),
-        None => backend.list_keys(list, body, Box::new(move |listed| answer(of_accord(listed)))),
+    match (quorum, backend.accord()) {
+        (Some(options), _) => backend.list_quorum_keys(list, body, options, Box::new(answer)),
+        (None, Some(accord)) => accord.list_keys(list, body, Box::new(move |listed| answer(of_accord(listed)))),
+        (None, None) => answer(Err(crate::backend::lacks("transactional tables"))),
     }
 }
 
@@ -401,10 +402,8 @@ async fn read_range(
             Ok(_) => answer(Err(crate::snapshots::unexpected())),
             Err(error) => answer(Err(error)),
         };
-        server.backend().use_snapshot(
-            snapshot::Request::Read(point, SnapshotScope::Range(list), body.unwrap_or_default()),
-            Box::new(answer),
-        );
+        let request = snapshot::Request::Read(point, SnapshotScope::Range(list), body.unwrap_or_default());
+        crate::snapshots::send(server, request, answer);
     } else {
         list_keys(server.backend(), (list, body), reply.quorum, answer);
     }

@@ -75,7 +75,7 @@ impl Server {
         Self {
             security: backend.security(),
             admission: Admission::new(group.config.in_flight_max, Arc::clone(&group.in_flight)),
-            requests: Rc::new(Requests::new(backend.now_us(), member, group.members.len())),
+            requests: Rc::new(Requests::new(backend.clock().now_us(), member, group.members.len())),
             statements: Statements::new(&group),
             statement_snapshots: StatementSnapshots::default(),
             outboxes: RefCell::default(),
@@ -99,6 +99,10 @@ impl Server {
 
     pub(crate) fn backend(&self) -> &dyn Backend {
         &*self.backend
+    }
+
+    pub(crate) fn claims(&self) -> Option<crate::NodeClaims> {
+        self.backend.accord()?.claims()
     }
 
     /// Those of the node's current schema.
@@ -142,12 +146,12 @@ impl Server {
 
     /// The node's time, and new random bytes.
     pub(crate) fn moment(&self) -> cql_txn::Moment {
-        self.statements.moment(self.backend.now_us())
+        self.statements.moment(self.backend.clock().now_us())
     }
 
     /// Stores a finished trace and sends it to the other nodes.
     pub(crate) fn traced(&self, session: TraceSession) {
-        self.backend.broadcast_trace(&session);
+        self.backend.peers().broadcast_trace(&session);
         self.group.traces.add(session);
     }
 

@@ -48,20 +48,27 @@ impl From<snapshot::Error> for Error {
     }
 }
 
+pub(crate) fn send(server: &Server, request: Request, answer: impl FnOnce(Result<Response, Error>) + 'static) {
+    match server.backend().snapshots() {
+        Some(snapshots) => snapshots.request(request, Box::new(answer)),
+        None => answer(Err(crate::backend::lacks("snapshots"))),
+    }
+}
+
 pub(crate) async fn ask(server: &Server, request: Request) -> Result<Response, Error> {
     let (sender, receiver) = oneshot::channel();
-    server.backend().use_snapshot(request, Box::new(move |response| drop(sender.send(response))));
+    send(server, request, move |response| drop(sender.send(response)));
     receiver.await.map_err(|_| dropped(TxnKind::Read))?
 }
 
 /// Makes a request whose result does not matter. Without it, the snapshot expires.
 fn tell(server: &Server, request: Request) {
-    server.backend().use_snapshot(request, Box::new(|_| {}));
+    send(server, request, |_| {});
 }
 
 /// Tells the replicas that the client has come back with `token`, in a request with the timestamp `sent`.
 pub(crate) fn resume(server: &Server, token: &Token, sent: Option<i64>) {
-    if token.is_of_version_6() {
+    if token.has_origin() {
         tell(server, Request::Resume(token.point.id, sent));
     }
 }
@@ -83,7 +90,7 @@ pub(crate) fn without_token(page: Page<'_>) -> Page<'_> {
 pub(crate) struct Opening {
     pub(crate) draft: Draft,
     pub(crate) role: Option<String>,
-    /// Present from cluster version 6 on.
+    /// Present if the client may repeat the request.
     pub(crate) origin: Option<SnapshotOrigin>,
 }
 
@@ -268,7 +275,7 @@ impl SnapshotUse {
     /// Ends the snapshot of a statement that has no further page.
     fn finish(&self) {
         // A client that holds the token sends it again if this reply is lost, so the replicas retain the snapshot.
-        let is_retained = self.opening.is_none() && self.token.get().is_some_and(Token::is_of_version_6);
+        let is_retained = self.opening.is_none() && self.token.get().is_some_and(Token::has_origin);
         if is_retained {
             tell(&self.server, Request::Finish(self.id));
         } else {
@@ -285,7 +292,7 @@ impl SnapshotUse {
         let is_final = matches!(error, Error::Invalid(_) | Error::FunctionFailure { .. });
         if is_loss(error) {
             self.must_release.set(true);
-        } else if is_final && self.opening.is_none() && self.token.get().is_some_and(Token::is_of_version_6) {
+        } else if is_final && self.opening.is_none() && self.token.get().is_some_and(Token::has_origin) {
             self.finish();
         }
     }
@@ -300,8 +307,10 @@ impl SnapshotUse {
 
 impl Drop for SnapshotUse {
     fn drop(&mut self) {
-        if self.must_release.get() {
-            self.server.backend().release_snapshot(self.id);
+        if self.must_release.get()
+            && let Some(snapshots) = self.server.backend().snapshots()
+        {
+            snapshots.release(self.id);
         }
     }
 }

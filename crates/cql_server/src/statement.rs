@@ -75,12 +75,12 @@ impl Target<'_> {
 #[derive(Clone, Copy)]
 pub(crate) struct Dialect {
     default_mode: TransactionalMode,
-    is_gateway: bool,
+    ignored_table_options: &'static [&'static str],
 }
 
 impl Dialect {
     pub(crate) fn of(config: &PortConfig) -> Self {
-        Self { is_gateway: config.is_gateway, default_mode: config.default_transactional_mode }
+        Self { ignored_table_options: config.ignored_table_options, default_mode: config.default_transactional_mode }
     }
 }
 
@@ -156,12 +156,11 @@ impl Statement {
             }
         }
         match &mut parsed.kind {
-            // A gateway creates no table, and only confirms that one exists.
-            StatementKind::CreateTable(create) if dialect.is_gateway => {
-                create.options.retain(|option| !matches!(&*option.name.text, "hardened" | "hardened_options"));
-            }
-            StatementKind::CreateTable(create) if dialect.default_mode == TransactionalMode::Off => {
-                create.default_to_off()
+            StatementKind::CreateTable(create) => {
+                create.options.retain(|option| !dialect.ignored_table_options.contains(&&*option.name.text));
+                if dialect.default_mode == TransactionalMode::Off {
+                    create.default_to_off();
+                }
             }
             StatementKind::Control(control) => return Ok(Self::bare(text, None, target, Plan::Control(*control))),
             StatementKind::Use(name) => return Ok(Self::bare(text, None, target, Plan::Use(name.text.clone()))),

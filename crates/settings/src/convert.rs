@@ -110,7 +110,7 @@ impl Config {
             prepared_max: port.prepared_max,
             prepared_max_bytes: bytes(port.prepared_memory_max),
             takes_only_keys: false,
-            is_gateway: false,
+            ignored_table_options: &[],
             allows_missing_replicas: self.allows_missing_replicas(),
             statistics: self.statistics.config(),
             default_transactional_mode: match self.cluster.default_transactional_mode {

@@ -133,7 +133,10 @@ impl<'s> Turn<'s> {
         let is_stored = txn.kind == protocol::TxnKind::Write || txn.quorum.is_none() && !txn.ephemeral_candidate;
         if is_stored {
             // A write stays in buffers and queues after its answer, so even one at a time can outrun them.
-            let is_clear = || !server.backend().is_congested() && !server.group().is_short_of_memory();
+            let is_clear = || {
+                !server.backend().accord().is_some_and(crate::Accord::is_congested)
+                    && !server.group().is_short_of_memory()
+            };
             let _ = timeout(CONGESTION_WAIT_MAX, until(is_clear)).await;
             let wait = Duration::from_secs((bytes >> 20) as u64).min(MEMORY_WAIT_MAX);
             let _ = timeout(wait, until(|| !server.group().is_short_of_memory())).await;

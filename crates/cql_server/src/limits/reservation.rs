@@ -211,7 +211,7 @@ impl Waiting {
         &mut self,
         server: &'s Server,
     ) -> Result<(heavy::Turn<'s>, Option<OwnedSemaphorePermit>), String> {
-        if let Some(claims) = server.backend().claims().filter(|_| self.passed.is_none()) {
+        if let Some(claims) = server.claims().filter(|_| self.passed.is_none()) {
             let most = self.deadline.saturating_duration_since(Instant::now());
             self.passed = claims.pass(&mut self.txn, micros(most)).await;
         }

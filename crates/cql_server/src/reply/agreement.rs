@@ -36,7 +36,7 @@ impl PendingAgreement {
             true => self.reply.deliver_error(&Error::WriteTimeout(BYPASSED.to_owned())),
             false => self.warn_of_local_reads(version),
         };
-        server.backend().may_quorum_lack_schema(group, version, Box::new(answer));
+        server.backend().peers().may_quorum_lack_schema(group, version, Box::new(answer));
     }
 
     /// A node that is cut off keeps the old bound, and needs no quorum for a local read.
@@ -51,7 +51,7 @@ impl PendingAgreement {
             }
             self.succeed();
         };
-        server.backend().is_schema_everywhere(version, Box::new(answer));
+        server.backend().peers().is_schema_everywhere(version, Box::new(answer));
     }
 
     fn succeed(mut self) {

@@ -108,7 +108,7 @@ pub(super) async fn serve(server: Rc<Server>, peer: NodeId, number: u64, order: 
     } else {
         server.group().exchange.ask_threads(&order).await
     };
-    server.backend().send_to_port(peer, &Message::Report(number, reported).encode());
+    server.backend().peers().send_to_port(peer, &Message::Report(number, reported).encode());
 }
 
 /// Performs `order` on all nodes, or `only` on one.
@@ -124,7 +124,7 @@ pub(crate) async fn ask_nodes(server: &Server, order: &Order, only: Option<NodeI
     for peer in backend.nodes().into_iter().filter(|node| node.id != local && is_asked(node.id)) {
         let (sender, receiver) = oneshot::channel();
         lock(&exchange.awaited).insert((peer.id, number), sender);
-        let asked = if peer.is_up && backend.send_to_port(peer.id, &message) {
+        let asked = if peer.is_up && backend.peers().send_to_port(peer.id, &message) {
             Ok(receiver)
         } else {
             Err("it is not connected, or the queue to it is full")

@@ -1,4 +1,4 @@
-//! What a client asks about running requests, and the messages that carry it between nodes from cluster version 5 on.
+//! What a client asks about running requests, and the messages that carry it between nodes.
 
 use cql_txn::roles::Actor;
 use protocol::message::Service;

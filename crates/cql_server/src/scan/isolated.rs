@@ -18,7 +18,7 @@ const ALWAYS_LOST: &str = "the statement needs a snapshot to see whole transacti
 
 /// Whether the cluster can give a statement a snapshot that takes no client's place.
 pub(crate) fn has_statement_snapshots(server: &Server) -> bool {
-    server.backend().has_snapshots() && server.backend().cluster_version() >= ClusterVersion::V7
+    server.backend().snapshots().is_some() && server.backend().cluster_version() >= ClusterVersion::V7
 }
 
 /// Like [`run_separately`].
@@ -43,7 +43,7 @@ pub(super) async fn run(
     // A long scan needs no snapshot, so it must not wait for one that cannot open.
     let tries_without = match isolation {
         Isolation::UnlessOneRow => true,
-        Isolation::UnlessPaged => !server.backend().can_fence(group),
+        Isolation::UnlessPaged => !server.backend().peers().can_fence(group),
         Isolation::Never | Isolation::Always => false,
     };
     if tries_without && let Some(found) = run_without_snapshot(server, statement, reply, scan.clone()).await? {

@@ -7,7 +7,7 @@ use access::{Event, Record};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The sender of a request to [`crate::Backend::relay`].
+/// The sender of a request to [`crate::Relay::relay`].
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// Whether the client is a superuser, or needs no login.

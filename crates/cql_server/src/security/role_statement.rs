@@ -116,7 +116,7 @@ async fn command(
 /// covers it.
 async fn await_agreement(server: &Server) -> bool {
     let (sender, receiver) = oneshot::channel();
-    server.backend().when_schema_agreed(0, None, Box::new(move || sender.send(()).unwrap_or_default()));
+    server.backend().peers().when_schema_agreed(0, None, Box::new(move || sender.send(()).unwrap_or_default()));
     let (agreed, ()) = tokio::join!(timeout(AGREEMENT_TIMEOUT, receiver), server.renewals().renew_now());
     agreed == Ok(Ok(())) && server.backend().nodes().iter().all(|node| node.is_up)
 }

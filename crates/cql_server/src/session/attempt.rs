@@ -95,9 +95,7 @@ impl<'s> Attempt<'s> {
         };
         match halt {
             Halt::Waits(deferral) => self.wait(header, body, deferral).map(|()| Step::Continue),
-            Halt::Failed(Error::Missing(text)) if self.server.backend().verifies() => {
-                Err(Error::Missing(format!("{text}; the gateway knows only hardened tables")))
-            }
+            Halt::Failed(Error::Missing(text)) => Err(Error::Missing(self.server.backend().explain_missing(text))),
             Halt::Failed(error) => Err(error),
         }
     }

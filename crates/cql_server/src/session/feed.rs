@@ -1,6 +1,7 @@
 //! Runs a query of the feed.
 
 use super::{Attempt, Halt};
+use crate::backend::lacks;
 use crate::limits::load::Weight;
 use crate::local_reply::LocalReply;
 use crate::requests::Phase;
@@ -30,7 +31,10 @@ impl Attempt<'_> {
             }
             drop(permit);
         };
-        self.server.backend().read_feed(query, Box::new(answer));
+        match self.server.backend().feed() {
+            Some(feed) => feed.read(query, Box::new(answer)),
+            None => answer(Err(lacks("feed"))),
+        }
         Ok(())
     }
 }

@@ -63,7 +63,7 @@ impl Session {
             self.compression = Some(Compression::named(name).filter(is_allowed).ok_or_else(unknown)?);
         }
         self.throws_on_overload = option("THROW_ON_OVERLOAD").is_some_and(|value| matches!(value, "1" | "true"));
-        let now = protocol::Micros(self.server.backend().now_us());
+        let now = protocol::Micros(self.server.backend().clock().now_us());
         self.stamper = Some(Stamper::new(self.outbox.client(), now, options));
         let is_keyed = option(KEYED_OPTION).is_some();
         if self.server.config().takes_only_keys && !is_keyed {

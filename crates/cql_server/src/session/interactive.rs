@@ -50,7 +50,7 @@ fn only_rows() -> Error {
 }
 
 fn end_claims(server: &Server, id: [u8; 16]) {
-    if let Some(claims) = server.backend().claims() {
+    if let Some(claims) = server.claims() {
         claims.finish_transaction(id);
     }
 }
@@ -113,7 +113,7 @@ impl Attempt<'_> {
         parameters: &Parameters<'_>,
         reply_options: ReplyOptions,
     ) -> Result<(), Halt> {
-        if self.server.backend().verifies() {
+        if self.server.backend().accord().is_none() {
             return Err(only_rows().into());
         }
         if parameters.page.state.is_some() {
@@ -178,7 +178,7 @@ impl Attempt<'_> {
         let backend = self.server.backend();
         let may_read_near = reply_options.asked.is_first_attempt
             && matches!(purpose, Purpose::Statement)
-            && backend.has_distant_peers();
+            && backend.peers().has_distant_peers();
         let losses = reply_options.asked.losses.into();
         let request = Request {
             server: Rc::clone(&self.server),

@@ -61,7 +61,7 @@ pub(super) async fn turn_on(server: &Server, table: TableId) -> Result<(), Error
         _ => return Err(unconfirmed()),
     };
     let (sender, receiver) = oneshot::channel();
-    backend.when_schema_agreed(version, None, Box::new(move || _ = sender.send(())));
+    backend.peers().when_schema_agreed(version, None, Box::new(move || _ = sender.send(())));
     match timeout(server.config().schema_agreement_timeout, receiver).await {
         Ok(Ok(())) => Ok(()),
         _ => Err(unconfirmed()),

@@ -2,7 +2,7 @@
 
 use super::aside::Binding;
 use super::{Attempt, Halt, INLINE_PLAN_BYTES, NOW_IS_IGNORED, no_page, stamps};
-use crate::backend::{NewTxn, QuorumOptions};
+use crate::backend::{Accord, NewTxn, QuorumOptions};
 use crate::error::Error;
 use crate::members::fit_replication;
 use crate::reply::{Reply, ReplyOptions, not_applied};
@@ -68,11 +68,14 @@ impl Attempt<'_> {
             return Err(self.bind_aside(statement));
         }
         self.queue_if_long(statement, values)?;
+        if let Some(outcome) = statement.ddl().and_then(|ddl| self.server.backend().decide_ddl(ddl, schema)) {
+            outcome?;
+            self.reply(statement, reply_options, TxnKind::Write, 0)?.deliver_result(Outcome::Void.into());
+            return Ok(());
+        }
         let nodes = || self.server.backend().nodes();
         let allows_missing = self.server.config().allows_missing_replicas;
-        // A gateway lists only itself as a node.
-        let is_gateway = self.server.config().is_gateway;
-        let fitted = if is_gateway { None } else { fit_replication(prepared, schema, allows_missing, nodes)? };
+        let fitted = fit_replication(prepared, schema, allows_missing, nodes)?;
         let prepared = fitted.as_ref().map_or(prepared, |fitted| &fitted.prepared);
         let execution = Execution {
             statement,
@@ -88,10 +91,6 @@ impl Attempt<'_> {
             version: self.server.backend().cluster_version(),
             may_bind_aside,
         };
-        // Binding refuses every ALTER of a hardened table, also one that changes nothing.
-        if is_gateway && let Some(ddl @ Ddl::AlterTable { .. }) = statement.ddl() {
-            return self.confirm_ddl(&execution, ddl);
-        }
         self.scan_or_submit(&execution, binding)
     }
 
@@ -155,7 +154,7 @@ impl Attempt<'_> {
         // Skip the early refusal for a traced request, which needs the coordinator's details, and on a stopping
         // node, which gives another reason.
         let takes_long_way = wants_trace || self.server.is_stopping() || execution.quorum.is_some();
-        if !takes_long_way && let Some((reason, text)) = self.server.backend().refuses_all() {
+        if !takes_long_way && let Some((reason, text)) = self.server.backend().accord().and_then(Accord::refuses_all) {
             return Err(not_applied(reason, text));
         }
         Ok(())
@@ -186,9 +185,6 @@ impl Attempt<'_> {
             bound = bound.once(&self.once(request_id, statement, values))?;
         }
         self.server.check_size(&bound)?;
-        if let Some(ddl) = statement.ddl().filter(|_| self.server.config().is_gateway) {
-            return self.confirm_ddl(execution, ddl);
-        }
         if let Some(why) = statement.ddl().and_then(|ddl| ddl.misleading_clause(schema)) {
             return Err(Error::Invalid(why).into());
         }
@@ -223,16 +219,6 @@ impl Attempt<'_> {
         } else {
             reply.origin().submit(txn, move |answer, txn_trace| reply.deliver(answer, txn_trace));
         }
-        Ok(())
-    }
-
-    /// Lets DDL through a gateway succeed if it changes nothing, as in an application that replays its schema at startup.
-    fn confirm_ddl(&mut self, execution: &Execution<'_, '_>, ddl: &Ddl) -> Result<(), Halt> {
-        if ddl.apply_signed(execution.schema)?.keyspaces != execution.schema.keyspaces {
-            // As a missing object, it is tried again with the newest policy.
-            return Err(Error::Missing("run this statement with `accordd hardened ddl`, which signs it".into()).into());
-        }
-        self.admit_execution(execution, TxnKind::Write, 0)?.deliver_result(Outcome::Void.into());
         Ok(())
     }
 
@@ -280,6 +266,6 @@ impl Attempt<'_> {
     }
 
     fn is_late(&self, timestamp: i64) -> bool {
-        timestamp.saturating_add(LATE_AFTER) < self.server.backend().now_us().cast_signed()
+        timestamp.saturating_add(LATE_AFTER) < self.server.backend().clock().now_us().cast_signed()
     }
 }

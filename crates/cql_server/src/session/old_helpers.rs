@@ -1,7 +1,7 @@
-//! Limits the harm from two faults in the helpers for interactive transactions that applications copied from 0.4.0.
+//! Limits the harm from two faults in simple helpers for interactive transactions, which would lose writes.
 //!
 //! Both measures send a marker in place of a state. The helper returns it with its next request. No real state starts
-//! with a letter, so a node of 0.4.0 refuses a marker as damaged.
+//! with a letter.
 
 use super::Session;
 use crate::envelope::{Header, Prefix, flag};

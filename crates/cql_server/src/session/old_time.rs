@@ -20,19 +20,19 @@ const TIME_IS_AHEAD: &str = "the cluster's time is ahead of the system clocks, s
 
 /// Refuses a statement to which the time could give a wrong effect.
 pub(super) fn check(backend: &dyn Backend, statement: &Statement, kind: TxnKind) -> Result<(), Error> {
-    if let Some(text) = backend.clock_refusal() {
+    if let Some(text) = backend.clock().clock_refusal() {
         return Err(not_applied(Reason::Unavailable { required: 1, alive: 0 }, text));
     }
     if let Plan::Language(prepared) = statement.plan()
         && kind == TxnKind::Write
-        && backend.refuses_timestamps()
+        && backend.clock().refuses_timestamps()
         && prepared.sets_timestamp()
         // The cluster time gives no write time to a hardened table.
         && prepared.storage() != Storage::Hardened
     {
         return Err(Error::Invalid(TIME_IS_AHEAD.into()));
     }
-    if backend.is_time_behind() && uses_cluster_time(statement, kind) {
+    if backend.clock().is_time_behind() && uses_cluster_time(statement, kind) {
         return Err(not_applied(Reason::Unavailable { required: 1, alive: 0 }, TIME_IS_BEHIND.to_owned()));
     }
     Ok(())

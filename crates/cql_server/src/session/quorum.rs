@@ -1,7 +1,7 @@
 //! A session's requests to quorum and hardened tables.
 
 use super::{Attempt, Halt, Regime, Stage};
-use crate::backend::{Form, QuorumOptions};
+use crate::backend::{Form, QuorumOptions, lacks};
 use crate::envelope::{Prefix, opcode};
 use crate::error::{CONSISTENCY_LOCAL_SERIAL, CONSISTENCY_SERIAL, Error};
 use crate::limits::load::Weight;
@@ -12,9 +12,6 @@ use crate::requests::Phase;
 use crate::security::Caller;
 use cql_txn::{Prepared, Storage};
 use std::rc::Rc;
-
-const UNVERIFIED: &str = "this answer from a hardened table is not verified: the driver trusted its coordinator; \
-                          connect through `accordd gateway` to verify it";
 
 /// How a quorum table runs a statement with these options.
 fn form_of(prepared: &Prepared, options: QuorumOptions) -> Result<Form, Error> {
@@ -36,6 +33,11 @@ impl Attempt<'_> {
     /// Handles QUORUM.
     pub(super) fn relay(&mut self, stream: i16, request: &[u8]) -> Result<(), Halt> {
         self.revalidate()?;
+        let server = Rc::clone(&self.server);
+        let relay = server
+            .backend()
+            .relay()
+            .ok_or_else(|| lacks("port for the operator's commands or for verifying clients"))?;
         let is_operator = match &self.session.user {
             Some(user) => user.rights().is_superuser(),
             None => !matches!(self.session.stage, Stage::Keyed(_)),
@@ -51,7 +53,7 @@ impl Attempt<'_> {
         };
         let answer = move |reply: Vec<u8>| {
             if let Some((is_proven, server)) = unproven
-                && server.backend().proves_key(&reply)
+                && server.backend().relay().is_some_and(|relay| relay.proves_key(&reply))
             {
                 is_proven.set(true);
             }
@@ -65,7 +67,7 @@ impl Attempt<'_> {
             address: self.outbox.client(),
             client: self.session.client.clone(),
         };
-        self.server.backend().relay(request.to_vec(), caller, Box::new(answer));
+        relay.relay(request.to_vec(), caller, Box::new(answer));
         Ok(())
     }
 
@@ -76,20 +78,12 @@ impl Attempt<'_> {
         parameters: &Parameters<'_>,
         asked: RequestOptions,
     ) -> Result<Option<QuorumOptions>, Error> {
-        let writes = || prepared.accesses().iter().any(|access| access.is_written);
         match prepared.storage() {
             Storage::Accord => Ok(None),
             _ if asked.request_id.is_some() => Err(Error::Invalid(
                 "a request id needs a transactional table; here, a retry with the same timestamp has no effect".into(),
             )),
-            Storage::Hardened if writes() && !self.server.backend().verifies() => Err(Error::Unauthorized(
-                "a write to a hardened table must be signed; use `accordd gateway` or `accordd cql --key`".into(),
-            )),
-            Storage::Hardened if prepared.lists_partitions() && !self.server.backend().verifies() => {
-                let advice = "use `accordd gateway` or `accordd cql --key`, or restrict the partition key";
-                Err(Error::Invalid(format!("only a verifying client can scan a hardened table; {advice}")))
-            }
-            Storage::Hardened => Ok(Some(parameters.quorum)),
+            Storage::Hardened => self.server.backend().check_hardened(prepared).map(|_| Some(parameters.quorum)),
             Storage::Quorum => {
                 let form = form_of(prepared, parameters.quorum)?;
                 Ok(Some(QuorumOptions { form, counts_data_centres: true, ..parameters.quorum }))
@@ -99,8 +93,10 @@ impl Attempt<'_> {
 
     /// Prepares the reply to a statement with these [`Self::quorum_options`].
     pub(super) fn outside_accord(&self, mut reply: Reply, prepared: &Prepared, quorum: Option<QuorumOptions>) -> Reply {
-        if prepared.storage() == Storage::Hardened && !self.server.backend().verifies() {
-            reply.warn(UNVERIFIED.to_owned());
+        if prepared.storage() == Storage::Hardened
+            && let Ok(Some(warning)) = self.server.backend().check_hardened(prepared)
+        {
+            reply.warn(warning.to_owned());
         }
         reply.quorum = quorum;
         reply

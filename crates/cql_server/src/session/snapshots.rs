@@ -108,7 +108,7 @@ impl Attempt<'_> {
                 return Ok(Rc::new(new.preferring(recent, Source::Transaction)));
             }
             // Between regions, the two rounds that open a snapshot cost more than a read that may be wasted.
-            let is_distant = self.server.backend().has_distant_peers();
+            let is_distant = self.server.backend().peers().has_distant_peers();
             return Ok(Rc::new(if is_distant { new.preferring(None, Source::Partition) } else { new }));
         };
         token.check_role(self.snapshot_rights())?;
@@ -124,7 +124,10 @@ impl Attempt<'_> {
 
     fn recent_moment(&self, statement: &Statement, parameters: &Parameters<'_>) -> Option<Recent> {
         let local_read = statement.local_read.as_ref()?;
-        self.server.backend().recent_moment(&local_read.wanted, local_read.within(parameters.quorum.consistency)?)
+        self.server
+            .backend()
+            .snapshots()?
+            .recent_moment(&local_read.wanted, local_read.within(parameters.quorum.consistency)?)
     }
 
     /// The moment of a SELECT without USING SNAPSHOT, which its table's option allows. Such a statement promises no

@@ -61,8 +61,8 @@ impl Attempt<'_> {
             return None;
         }
         let mut clock = stamper.clock.get();
-        let cluster_time = backend.cluster_time();
-        let now = Micros(backend.now_us());
+        let cluster_time = backend.clock().cluster_time();
+        let now = Micros(backend.clock().now_us());
         // The cluster time was read first, so a pause in between makes the write seem older.
         let sent_at = cluster_time - clock.age(now, timestamp);
         let least_age = clock.least_age(now, timestamp);
@@ -75,9 +75,9 @@ impl Attempt<'_> {
         let sent_by = if stamper.has_id {
             Micros(0)
         } else if stamper.is_gocql || !stamper.is_concurrent.get() {
-            backend.cluster_time()
+            backend.clock().cluster_time()
         } else {
-            backend.cluster_time() - least_age
+            backend.clock().cluster_time() - least_age
         };
         let flags = if has_request_id { Stamp::HAS_REQUEST_ID } else { Stamp::REPLACEABLE }
             | if stamper.is_gocql { Stamp::SYNCHRONOUS } else { 0 };

@@ -54,7 +54,7 @@ impl Attempt<'_> {
             }
             read.deliver(&rows);
         };
-        self.server.backend().snapshot(VirtualTable::Sizes(crate::SizeTable::LargestPartitions), Box::new(answer));
+        self.server.backend().virtual_rows(VirtualTable::Sizes(crate::SizeTable::LargestPartitions), Box::new(answer));
         Ok(())
     }
 }

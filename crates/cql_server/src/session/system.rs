@@ -49,7 +49,7 @@ impl Attempt<'_> {
             Source::Node(table) => {
                 let permit = self.server.admit(&self.outbox)?;
                 let read = VirtualRead::new(permit, reply, wanted);
-                self.server.backend().snapshot(table, Box::new(move |rows| read.deliver(&rows)));
+                self.server.backend().virtual_rows(table, Box::new(move |rows| read.deliver(&rows)));
             }
             Source::Clients => {
                 reply.send_rows(&select.pick(&wanted, &views::clients(self.server.clients()))?);
@@ -63,14 +63,14 @@ impl Attempt<'_> {
             Source::Settings => {
                 let read = VirtualRead::new(self.server.admit(&self.outbox)?, reply, wanted);
                 let answer = move |rows: Vec<_>| read.deliver(&views::settings(&rows));
-                self.server.backend().snapshot(VirtualTable::Settings, Box::new(answer));
+                self.server.backend().virtual_rows(VirtualTable::Settings, Box::new(answer));
             }
             Source::Estimates => {
                 let (permit, server, table) =
                     (self.server.admit(&self.outbox)?, Rc::clone(&self.server), select.table());
                 let read = VirtualRead::new(permit, reply, wanted);
                 let answer = move |sizes: Vec<_>| read.deliver(&estimates::rows(table, server.backend(), &sizes));
-                self.server.backend().snapshot(VirtualTable::TableSizes, Box::new(answer));
+                self.server.backend().virtual_rows(VirtualTable::TableSizes, Box::new(answer));
             }
             Source::Feed => return Err(Error::Server("internal error: the feed is read by pages".into())),
             Source::Outcomes => {
@@ -82,7 +82,10 @@ impl Attempt<'_> {
                 let all_rows = Need::new(Permission::Select, &Resource::AllKeyspaces);
                 let shows_cause = self.session.user.as_ref().is_none_or(|user| user.rights().has(&all_rows));
                 let answer = move |txn_outcome| read.deliver(&[outcomes::row(text, &txn_outcome, shows_cause)]);
-                self.server.backend().lookup_outcome(id, Box::new(answer));
+                match self.server.backend().accord() {
+                    Some(accord) => accord.lookup_outcome(id, Box::new(answer)),
+                    None => answer(crate::TxnOutcome::Unknown),
+                }
             }
         }
         Ok(())

@@ -96,7 +96,10 @@ impl TimedDrop {
         self.has_closed = true;
         let scanned = self.announce(reply, DropStep::Close).await?;
         let (sender, receiver) = oneshot::channel();
-        self.server.backend().is_schema_everywhere(scanned, Box::new(move |is_known| _ = sender.send(is_known)));
+        self.server
+            .backend()
+            .peers()
+            .is_schema_everywhere(scanned, Box::new(move |is_known| _ = sender.send(is_known)));
         if receiver.await != Ok(true) {
             return Err(safe_to_retry(NODE_MISSING));
         }
@@ -126,7 +129,7 @@ impl TimedDrop {
     async fn announce(&self, reply: &mut Reply, step: DropStep) -> Result<u64, Error> {
         let Outcome::Schema(_, version) = self.take(reply, step).await?.outcome else { return Err(internal()) };
         let (sender, receiver) = oneshot::channel();
-        self.server.backend().when_schema_agreed(version, None, Box::new(move || _ = sender.send(())));
+        self.server.backend().peers().when_schema_agreed(version, None, Box::new(move || _ = sender.send(())));
         match timeout(self.server.config().schema_agreement_timeout, receiver).await {
             Ok(Ok(())) => Ok(version),
             _ => Err(safe_to_retry("not all nodes have confirmed that the column takes no further values")),

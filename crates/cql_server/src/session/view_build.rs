@@ -104,7 +104,7 @@ impl Attempt<'_> {
     /// Present if `ddl` may start a build or a fence.
     pub(super) fn follower_change(&self, ddl: &Ddl, schema: &Schema) -> Result<Option<Box<FollowerChange>>, Error> {
         let Some((keyspace, base)) = ddl.awaited_base(schema) else { return Ok(None) };
-        if ddl.pauses_writes(schema) && !self.server.backend().can_fence(keyspace.group_of(base)) {
+        if ddl.pauses_writes(schema) && !self.server.backend().peers().can_fence(keyspace.group_of(base)) {
             return Err(safe_to_retry(
                 "too many replicas are down to drop a view or unique index without blocking writes",
             ));

@@ -90,8 +90,10 @@ impl StatementSnapshot {
 
 impl Drop for StatementSnapshot {
     fn drop(&mut self) {
-        if self.has_begun.get() {
-            self.server.backend().release_snapshot(self.id);
+        if self.has_begun.get()
+            && let Some(snapshots) = self.server.backend().snapshots()
+        {
+            snapshots.release(self.id);
         }
     }
 }

@@ -68,7 +68,7 @@ impl Meter {
         };
         let statistics = server.group().statistics();
         let config = &server.config().statistics;
-        let now_us = || server.backend().now_us();
+        let now_us = || server.backend().clock().now_us();
         let mut shard = statistics.shards[server.member()].lock();
         let entry = shard.record(label, outbox.actor(), &call, now_us, config.statements_max);
         if config.slow_threshold == Duration::ZERO || duration < config.slow_threshold {

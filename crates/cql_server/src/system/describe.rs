@@ -164,13 +164,12 @@ impl Describe {
                 let own = tables::all_keyspaces().filter(|_| *is_full).flat_map(system_keyspace);
                 Ok(own.chain(users().flat_map(|keyspace| user_keyspace(view, keyspace, false))).collect())
             }
-            Self::Keyspace { name, is_only } => keyspace(view, name, *is_only)
-                .ok_or_else(|| Error::Invalid(format!("keyspace {} does not exist", quote_name(name)))),
-            Self::Table(of, name) => table(view, of, name).ok_or_else(|| missing("table", of, name)),
-            Self::Type(of, name) => user_type(view, of, name).ok_or_else(|| missing("type", of, name)),
-            Self::Index(of, name) => index(view, of, name).ok_or_else(|| missing("index", of, name)),
+            Self::Keyspace { name, is_only } => keyspace(view, name, *is_only).ok_or_else(|| missing_keyspace(name)),
+            Self::Table(of, name) => table(view, of, name).ok_or_else(|| missing(view, "table", of, name)),
+            Self::Type(of, name) => user_type(view, of, name).ok_or_else(|| missing(view, "type", of, name)),
+            Self::Index(of, name) => index(view, of, name).ok_or_else(|| missing(view, "index", of, name)),
             Self::MaterializedView(of, name) => {
-                materialized_view(view, of, name).ok_or_else(|| missing("materialized view", of, name))
+                materialized_view(view, of, name).ok_or_else(|| missing(view, "materialized view", of, name))
             }
             Self::Any(of, name) => any(view, of.as_deref(), name),
         }
@@ -183,8 +182,15 @@ fn syntax_error(scan: &Scanner<'_>) -> Error {
     Error::Syntax(format!("syntax error near {:?}: DESCRIBE takes {objects}", crate::wire::truncate(scan.rest(), 20)))
 }
 
-fn missing(what: &str, keyspace: &str, name: &str) -> Error {
-    Error::Invalid(format!("{what} {}.{} does not exist", quote_name(keyspace), quote_name(name)))
+fn missing_keyspace(name: &str) -> Error {
+    Error::Invalid(format!("keyspace {} does not exist", quote_name(name)))
+}
+
+fn missing(view: &View<'_>, what: &str, of: &str, name: &str) -> Error {
+    if keyspace(view, of, true).is_none() {
+        return missing_keyspace(of);
+    }
+    Error::Invalid(format!("{what} {}.{} does not exist", quote_name(of), quote_name(name)))
 }
 
 fn any(view: &View<'_>, of: Option<&str>, name: &str) -> Result<Vec<Vec<Cell>>, Error> {
@@ -192,8 +198,9 @@ fn any(view: &View<'_>, of: Option<&str>, name: &str) -> Result<Vec<Vec<Cell>>, 
     let within = |of: &str| [table, user_type, index, materialized_view].iter().find_map(|find| find(view, of, name));
     let found = of.and_then(within).or(found).or_else(|| keyspace(view, name, false));
     found.ok_or_else(|| match of {
+        Some(of) if keyspace(view, of, true).is_none() => missing_keyspace(of),
         Some(of) => Error::Invalid(format!("no table or type is named {} in keyspace {of}", quote_name(name))),
-        None => Error::Invalid(format!("keyspace {} does not exist", quote_name(name))),
+        None => missing_keyspace(name),
     })
 }
 
@@ -563,6 +570,9 @@ mod tests {
         for statement in ["DESCRIBE TABLE bank.x", "DESC nowhere", "DESC KEYSPACE x", "DESCRIBE TABLE t", "DESC bank.x"]
         {
             assert!(matches!(run(statement, None), Err(Error::Invalid(_))), "{statement}");
+        }
+        for statement in ["DESCRIBE TABLE nowhere.t", "DESC nowhere.t"] {
+            assert_eq!(run(statement, None).err(), Some(missing_keyspace("nowhere")), "{statement}");
         }
         for statement in ["DESCRIBE", "DESCRIBE TABLE", "DESCRIBE CLUSTER now", "DESC a.", "DESC 'x'"] {
             assert!(matches!(run(statement, None), Err(Error::Syntax(_))), "{statement}");

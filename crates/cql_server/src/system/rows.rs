@@ -423,10 +423,9 @@ fn column_row(
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::backend::{Answered, Listed, NewTxn};
+    use crate::backend::{Answered, NewTxn};
     use crate::traces::Traces;
     use protocol::NodeId;
-    use protocol::message::ListKeys;
     use std::net::{IpAddr, Ipv4Addr};
 
     /// A cluster of the local node, one peer, and a third node without tokens.
@@ -438,12 +437,6 @@ pub(super) mod tests {
         }
 
         fn submit(&self, _: NewTxn, _: Answered) {}
-
-        fn list_keys(&self, _: ListKeys, _: Option<protocol::Blob>, _: Box<dyn FnOnce(Listed)>) {}
-
-        fn when_schema_agreed(&self, _: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
-            agreed();
-        }
 
         fn nodes(&self) -> Vec<NodeInfo> {
             let node = |id: u8, tokens: Vec<i64>| NodeInfo {

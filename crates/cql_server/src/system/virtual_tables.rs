@@ -1,6 +1,6 @@
 //! The virtual tables of keyspace `accord`, which expose a node's state to CQL clients.
 //!
-//! Times are in microseconds and sizes in bytes. The rows come from [`Backend::snapshot`](crate::Backend::snapshot).
+//! Times are in microseconds and sizes in bytes. The rows come from [`Backend::virtual_rows`](crate::Backend::virtual_rows).
 
 use super::tables::{NODE_KEYSPACE, Source, SystemColumn, SystemTable, clustering, partition, regular};
 use super::{outcomes, statistics};

@@ -1,6 +1,9 @@
 //! An in-memory backend with one replica, which executes each transaction synchronously.
 
-use cql_server::{Answer, Answered, Backend, Caller, Listed, NewTxn, NodeInfo, Reason, SchemaState, Security};
+use cql_server::{
+    Accord, Answer, Answered, Backend, Caller, Listed, NewTxn, NodeClaims, NodeInfo, Peers, Reason, Relay, SchemaState,
+    Security, TxnOutcome,
+};
 use cql_txn::roles::{Catalog, roles_key};
 use cql_txn::{CqlSemantics, Schema, schema_key};
 use protocol::message::{KeysListed, ListKeys};
@@ -153,14 +156,6 @@ impl OneNode {
 }
 
 impl Backend for OneNode {
-    fn relay(&self, request: Vec<u8>, _: Caller, answer: Box<dyn FnOnce(Vec<u8>)>) {
-        answer(request);
-    }
-
-    fn proves_key(&self, reply: &[u8]) -> bool {
-        reply.starts_with(b"valid")
-    }
-
     fn schema(&self) -> Arc<Schema> {
         Arc::clone(&self.schema.borrow())
     }
@@ -177,10 +172,6 @@ impl Backend for OneNode {
         self.version.get()
     }
 
-    fn refuses_all(&self) -> Option<(Reason, String)> {
-        self.is_full.get().then(|| (Reason::Overloaded, "full".to_owned()))
-    }
-
     fn submit(&self, txn: NewTxn, answer: Answered) {
         if self.holds.get() {
             self.held.borrow_mut().push_back((txn, answer));
@@ -189,23 +180,9 @@ impl Backend for OneNode {
         }
     }
 
-    fn list_keys(&self, list: ListKeys, _: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
-        let rows = self.rows.borrow();
-        let most = list.most as usize;
-        let keys: Vec<Key> = rows.keys().filter(|key| list.takes(key)).take(most + 1).cloned().collect();
-        let is_all = keys.len() <= most;
-        answer(Ok(KeysListed { keys: keys.into_iter().take(most).collect(), is_all }.into()));
-    }
-
     fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
         self.recall_schema();
         renewed(true);
-    }
-
-    fn when_schema_agreed(&self, _version: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
-        if self.agrees.get() {
-            agreed();
-        }
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {
@@ -228,5 +205,61 @@ impl Backend for OneNode {
 
     fn cluster_name(&self) -> String {
         "one".into()
+    }
+
+    fn accord(&self) -> Option<&dyn Accord> {
+        Some(self)
+    }
+
+    fn relay(&self) -> Option<&dyn Relay> {
+        Some(self)
+    }
+
+    fn peers(&self) -> &dyn Peers {
+        self
+    }
+}
+
+impl Accord for OneNode {
+    fn refuses_all(&self) -> Option<(Reason, String)> {
+        self.is_full.get().then(|| (Reason::Overloaded, "full".to_owned()))
+    }
+
+    fn list_keys(&self, list: ListKeys, _: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
+        let rows = self.rows.borrow();
+        let most = list.most as usize;
+        let keys: Vec<Key> = rows.keys().filter(|key| list.takes(key)).take(most + 1).cloned().collect();
+        let is_all = keys.len() <= most;
+        answer(Ok(KeysListed { keys: keys.into_iter().take(most).collect(), is_all }.into()));
+    }
+
+    fn is_congested(&self) -> bool {
+        false
+    }
+
+    fn claims(&self) -> Option<NodeClaims> {
+        None
+    }
+
+    fn lookup_outcome(&self, _: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
+        answer(TxnOutcome::Unknown);
+    }
+}
+
+impl Relay for OneNode {
+    fn relay(&self, request: Vec<u8>, _: Caller, answer: Box<dyn FnOnce(Vec<u8>)>) {
+        answer(request);
+    }
+
+    fn proves_key(&self, reply: &[u8]) -> bool {
+        reply.starts_with(b"valid")
+    }
+}
+
+impl Peers for OneNode {
+    fn when_schema_agreed(&self, _version: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
+        if self.agrees.get() {
+            agreed();
+        }
     }
 }

@@ -6,8 +6,8 @@ use crate::storage::log::NodeLog;
 use crate::workers::answers::reason;
 use crate::workers::{Batcher, ClaimService, Parts, Services, ToPort, ToWorker, Worker, Workers};
 use cql_server::{
-    Answer, Answered, Backend, Caller, Error, Listed, NewTxn, NodeInfo, PortHandle, QuorumOptions, Reason, SchemaState,
-    Security, TxnOutcome, VirtualRow, VirtualTable,
+    Accord, Answer, Answered, Backend, Caller, Clock, Error, Feed, Listed, NewTxn, NodeInfo, Peers, PortHandle,
+    QuorumOptions, Reason, Relay, SchemaState, Security, Snapshots, TxnOutcome, VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
 use protocol::NodeClock;
@@ -137,7 +137,7 @@ impl NodeProxy {
                 answer(executed.unwrap_or_else(|error| Answer::Quorum(Err(error))), None);
             });
         };
-        self.use_snapshot(request, Box::new(execute));
+        Snapshots::request(self, request, Box::new(execute));
     }
 
     /// Runs `ask` on the first worker and passes its result to `answer` on this thread.
@@ -199,48 +199,8 @@ impl Backend for NodeProxy {
         *self.view.cluster_version.borrow()
     }
 
-    fn is_time_behind(&self) -> bool {
-        self.view.time.is_behind()
-    }
-
-    fn clock_refusal(&self) -> Option<String> {
-        self.view.time.start_refusal()
-    }
-
-    fn refuses_timestamps(&self) -> bool {
-        self.view.time.is_ahead() && !self.view.config.limits.allow_stale_timestamps
-    }
-
-    fn cluster_time(&self) -> protocol::Micros {
-        self.view.time.now().wall
-    }
-
-    fn now_us(&self) -> u64 {
-        self.view.time.calendar().wall.0
-    }
-
-    fn refuses_all(&self) -> Option<(Reason, String)> {
-        // The request's worker is not known before it is bound.
-        let handles = &self.workers.handles;
-        let own = &self.workers.handles[self.index].capacity;
-        if !own.is_used_up() || !handles.iter().all(|worker| worker.capacity.is_used_up()) {
-            return None;
-        }
-        let why = own.refusal()?;
-        Some((reason(&why), why.to_string()))
-    }
-
     fn awaits_founding(&self) -> bool {
         self.admission.awaits_founding()
-    }
-
-    fn is_congested(&self) -> bool {
-        self.log.pending_bytes() > CONGESTED_BYTES
-            || self.view.links.all().values().any(|link| link.queued_bytes() > 2 * CONGESTED_BYTES)
-    }
-
-    fn claims(&self) -> Option<cql_server::NodeClaims> {
-        self.claims.handle()
     }
 
     fn submit(&self, txn: NewTxn, answer: Answered) {
@@ -280,42 +240,6 @@ impl Backend for NodeProxy {
         self.to_workers.put(home, ToWorker::Submit((self.index, number), txn));
     }
 
-    fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
-        let index = NodeClock::worker_of(txn_id, self.workers.handles.len());
-        self.ask_worker(index, move |worker, tell| worker.lookup_outcome(txn_id, tell), answer);
-    }
-
-    fn read_feed(&self, query: cql_server::FeedQuery, answer: Box<dyn FnOnce(Result<feed::Page, Error>)>) {
-        self.ask(move |node, tell| node.read_feed(query, tell), answer);
-    }
-
-    fn use_snapshot(&self, request: snapshot::Request, answer: Box<dyn FnOnce(Result<snapshot::Response, Error>)>) {
-        self.ask(move |node, tell| node.use_snapshot(request, tell), answer);
-    }
-
-    fn has_snapshots(&self) -> bool {
-        true
-    }
-
-    fn has_distant_peers(&self) -> bool {
-        !self.view.suspicions.load().distances.is_empty()
-    }
-
-    fn recent_moment(&self, wanted: &snapshot::Wanted, within: protocol::Micros) -> Option<snapshot::Recent> {
-        let cluster = self.view.cluster.load();
-        let now = self.view.time.now();
-        crate::lock::lock(&self.view.moments).find(now, (wanted, within), cluster.topology.blames(), &protocol::NoHooks)
-    }
-
-    fn release_snapshot(&self, id: SnapshotId) {
-        let request = snapshot::Request::Release(id);
-        self.to_workers.put(0, ToWorker::Node(Box::new(move |node| node.use_snapshot(request, Box::new(|_| {})))));
-    }
-
-    fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>) {
-        self.ask_worker(self.index, move |worker, tell| worker.list_keys(list, body, tell), answer);
-    }
-
     fn list_quorum_keys(
         &self,
         list: ListKeys,
@@ -326,45 +250,12 @@ impl Backend for NodeProxy {
         self.ask_worker(0, move |worker, tell| worker.list_quorum_keys(list, body, options, tell), answer);
     }
 
-    fn relay(&self, request: Vec<u8>, caller: Caller, answer: Relayed) {
-        let number = self.next_number();
-        self.relayed.borrow_mut().insert(number, answer);
-        // This worker decodes a read or a write, and so finds the slice of its partition.
-        let home = if quorum::message::Request::is_read_or_write(&request) { self.index } else { 0 };
-        self.to_workers.put(home, ToWorker::Relay((self.index, number), request, caller));
-    }
-
-    fn proves_key(&self, reply: &[u8]) -> bool {
-        quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
-    }
-
     fn schema_state(&self) -> SchemaState {
         self.view.schema_state()
     }
 
     fn refresh_schema(&self, renewed: Box<dyn FnOnce(bool)>) {
         self.ask(|node, tell| node.schema().request_refresh(Box::new(tell)), renewed);
-    }
-
-    fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>) {
-        let wait = move |node: &Rc<dyn Services>, tell: Box<dyn FnOnce(())>| {
-            node.when_schema_agreed(version, keyspace, Box::new(|| tell(())));
-        };
-        self.ask(wait, Box::new(|()| agreed()));
-    }
-
-    fn is_schema_everywhere(&self, version: u64, answer: Box<dyn FnOnce(bool)>) {
-        self.ask(move |node, tell| tell(node.is_schema_everywhere(version)), answer);
-    }
-
-    fn can_fence(&self, group: u8) -> bool {
-        let topology = &self.view.cluster.load().topology;
-        let up = topology.voters().iter().filter(|node| self.view.presence.counts_on(*node)).collect();
-        feed::coverage::suffices_in(topology, group, feed::coverage::Keys::NONE, &up, &protocol::NoHooks)
-    }
-
-    fn may_quorum_lack_schema(&self, group: u8, version: u64, answer: Box<dyn FnOnce(bool)>) {
-        self.ask(move |node, tell| tell(node.may_quorum_lack_schema(group, version)), answer);
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {
@@ -379,8 +270,149 @@ impl Backend for NodeProxy {
         self.view.config.cluster.name.clone()
     }
 
-    fn snapshot(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
+    fn virtual_rows(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
         self.ask(move |node, tell| node.read_virtual_table(table, tell), answer);
+    }
+
+    fn accord(&self) -> Option<&dyn Accord> {
+        Some(self)
+    }
+
+    fn snapshots(&self) -> Option<&dyn Snapshots> {
+        Some(self)
+    }
+
+    fn feed(&self) -> Option<&dyn Feed> {
+        Some(self)
+    }
+
+    fn relay(&self) -> Option<&dyn Relay> {
+        Some(self)
+    }
+
+    fn clock(&self) -> &dyn Clock {
+        self
+    }
+
+    fn peers(&self) -> &dyn Peers {
+        self
+    }
+}
+
+impl Accord for NodeProxy {
+    fn refuses_all(&self) -> Option<(Reason, String)> {
+        // The request's worker is not known before it is bound.
+        let handles = &self.workers.handles;
+        let own = &self.workers.handles[self.index].capacity;
+        if !own.is_used_up() || !handles.iter().all(|worker| worker.capacity.is_used_up()) {
+            return None;
+        }
+        let why = own.refusal()?;
+        Some((reason(&why), why.to_string()))
+    }
+
+    fn is_congested(&self) -> bool {
+        self.log.pending_bytes() > CONGESTED_BYTES
+            || self.view.links.all().values().any(|link| link.queued_bytes() > 2 * CONGESTED_BYTES)
+    }
+
+    fn claims(&self) -> Option<cql_server::NodeClaims> {
+        self.claims.handle()
+    }
+
+    fn lookup_outcome(&self, txn_id: TxnId, answer: Box<dyn FnOnce(TxnOutcome)>) {
+        let index = NodeClock::worker_of(txn_id, self.workers.handles.len());
+        self.ask_worker(index, move |worker, tell| worker.lookup_outcome(txn_id, tell), answer);
+    }
+
+    fn list_keys(&self, list: ListKeys, body: Option<Blob>, answer: Box<dyn FnOnce(Listed)>) {
+        self.ask_worker(self.index, move |worker, tell| worker.list_keys(list, body, tell), answer);
+    }
+}
+
+impl Snapshots for NodeProxy {
+    fn request(&self, request: snapshot::Request, answer: Box<dyn FnOnce(Result<snapshot::Response, Error>)>) {
+        self.ask(move |node, tell| node.use_snapshot(request, tell), answer);
+    }
+
+    fn release(&self, id: SnapshotId) {
+        let request = snapshot::Request::Release(id);
+        self.to_workers.put(0, ToWorker::Node(Box::new(move |node| node.use_snapshot(request, Box::new(|_| {})))));
+    }
+
+    fn recent_moment(&self, wanted: &snapshot::Wanted, within: protocol::Micros) -> Option<snapshot::Recent> {
+        let cluster = self.view.cluster.load();
+        let now = self.view.time.now();
+        crate::lock::lock(&self.view.moments).find(now, (wanted, within), cluster.topology.blames(), &protocol::NoHooks)
+    }
+}
+
+impl Feed for NodeProxy {
+    fn read(&self, query: cql_server::FeedQuery, answer: Box<dyn FnOnce(Result<feed::Page, Error>)>) {
+        self.ask(move |node, tell| node.read_feed(query, tell), answer);
+    }
+}
+
+impl Relay for NodeProxy {
+    fn relay(&self, request: Vec<u8>, caller: Caller, answer: Relayed) {
+        let number = self.next_number();
+        self.relayed.borrow_mut().insert(number, answer);
+        // This worker decodes a read or a write, and so finds the slice of its partition.
+        let home = if quorum::message::Request::is_read_or_write(&request) { self.index } else { 0 };
+        self.to_workers.put(home, ToWorker::Relay((self.index, number), request, caller));
+    }
+
+    fn proves_key(&self, reply: &[u8]) -> bool {
+        quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
+    }
+}
+
+impl Clock for NodeProxy {
+    fn now_us(&self) -> u64 {
+        self.view.time.calendar().wall.0
+    }
+
+    fn cluster_time(&self) -> protocol::Micros {
+        self.view.time.now().wall
+    }
+
+    fn is_time_behind(&self) -> bool {
+        self.view.time.is_behind()
+    }
+
+    fn clock_refusal(&self) -> Option<String> {
+        self.view.time.start_refusal()
+    }
+
+    fn refuses_timestamps(&self) -> bool {
+        self.view.time.is_ahead() && !self.view.config.limits.allow_stale_timestamps
+    }
+}
+
+impl Peers for NodeProxy {
+    fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>) {
+        let wait = move |node: &Rc<dyn Services>, tell: Box<dyn FnOnce(())>| {
+            node.when_schema_agreed(version, keyspace, Box::new(|| tell(())));
+        };
+        self.ask(wait, Box::new(|()| agreed()));
+    }
+
+    fn is_schema_everywhere(&self, version: u64, answer: Box<dyn FnOnce(bool)>) {
+        self.ask(move |node, tell| tell(node.is_schema_everywhere(version)), answer);
+    }
+
+    fn may_quorum_lack_schema(&self, group: u8, version: u64, answer: Box<dyn FnOnce(bool)>) {
+        self.ask(move |node, tell| tell(node.may_quorum_lack_schema(group, version)), answer);
+    }
+
+    fn can_fence(&self, group: u8) -> bool {
+        let topology = &self.view.cluster.load().topology;
+        let up = topology.voters().iter().filter(|node| self.view.presence.counts_on(*node)).collect();
+        feed::coverage::suffices_in(topology, group, feed::coverage::Keys::NONE, &up, &protocol::NoHooks)
+    }
+
+    fn has_distant_peers(&self) -> bool {
+        !self.view.suspicions.load().distances.is_empty()
     }
 
     fn send_to_port(&self, node: NodeId, message: &[u8]) -> bool {

@@ -20,12 +20,11 @@ use crate::{Fatal, NodeSetup};
 use auth::Verified;
 use cluster::detector::Probe;
 use cql_server::{
-    Answer, Answered, Backend, Caller, ClientPort, Field, Listed, NewTxn, NodeInfo, PortConfig, PortHandle, Reason,
+    Answer, Answered, Backend, Caller, ClientPort, Field, NewTxn, NodeInfo, PortConfig, PortHandle, Reason, Relay,
     Security, VirtualRow, VirtualTable,
 };
 use cql_txn::Schema;
 use journal::DirLock;
-use protocol::message::ListKeys;
 use protocol::{ClusterVersion, NodeId};
 use settings::Config;
 use std::cell::Cell;
@@ -256,31 +255,12 @@ impl Backend for PortBackend {
         }
     }
 
-    fn list_keys(&self, _: ListKeys, _: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
-        answer(Err((Reason::Overloaded, ONLY_HARDENED.into())));
-    }
-
-    fn relay(&self, request: Vec<u8>, caller: Caller, answer: Box<dyn FnOnce(Vec<u8>)>) {
-        if request.first() == backup::wire::PREFIX.first() {
-            return Rc::clone(&self.backups).relay(request, caller, answer);
-        }
-        self.service.relay(request, &caller, answer);
-    }
-
     fn security(&self) -> Security {
         self.security.clone()
     }
 
     fn stores_roles(&self) -> bool {
         false
-    }
-
-    fn proves_key(&self, reply: &[u8]) -> bool {
-        quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
-    }
-
-    fn when_schema_agreed(&self, _: u64, _: Option<String>, agreed: Box<dyn FnOnce()>) {
-        agreed();
     }
 
     /// Only this node, so that a driver does not compare its schema with that of the others.
@@ -309,7 +289,7 @@ impl Backend for PortBackend {
         self.config.cluster.name.clone()
     }
 
-    fn snapshot(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
+    fn virtual_rows(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>) {
         answer(match table {
             VirtualTable::Metrics => samples(&self.sources).rows(),
             VirtualTable::Health => health_rows(&self.sources),
@@ -327,5 +307,22 @@ impl Backend for PortBackend {
             }
             _ => Vec::new(),
         });
+    }
+
+    fn relay(&self) -> Option<&dyn Relay> {
+        Some(self)
+    }
+}
+
+impl Relay for PortBackend {
+    fn relay(&self, request: Vec<u8>, caller: Caller, answer: Box<dyn FnOnce(Vec<u8>)>) {
+        if request.first() == backup::wire::PREFIX.first() {
+            return Rc::clone(&self.backups).relay(request, caller, answer);
+        }
+        self.service.relay(request, &caller, answer);
+    }
+
+    fn proves_key(&self, reply: &[u8]) -> bool {
+        quorum::decode(reply).as_ref().is_some_and(quorum::message::Reply::was_served)
     }
 }

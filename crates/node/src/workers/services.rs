@@ -9,7 +9,7 @@ use protocol::{NodeId, TableId, TxnTrace};
 /// The services of the first worker. Each callback is called once, unless the node stops first.
 pub(crate) trait Services {
     /// Runs the ALTER that makes the quorum `table` transactional.
-    fn alter_mode(&self, table: (TableId, u8), txn: NewTxn) -> Boxed<'static, Option<(Answer, Option<Box<TxnTrace>>)>>;
+    fn alter_mode(&self, table: TableId, txn: NewTxn) -> Boxed<'static, Option<(Answer, Option<Box<TxnTrace>>)>>;
 
     /// Serves a request outside CQL.
     fn relay(&self, request: Vec<u8>, caller: Caller, answer: Box<dyn FnOnce(Vec<u8>)>);
@@ -23,7 +23,7 @@ pub(crate) trait Services {
     /// Collects all rows of a virtual table.
     fn read_virtual_table(&self, table: VirtualTable, answer: Box<dyn FnOnce(Vec<VirtualRow>)>);
 
-    /// See [`cql_server::Backend::when_schema_agreed`].
+    /// See [`cql_server::Peers::when_schema_agreed`].
     fn when_schema_agreed(&self, version: u64, keyspace: Option<String>, agreed: Box<dyn FnOnce()>);
 
     /// Whether every member has stored this version of the schema.
