@@ -30,7 +30,11 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let answered = runtime.block_on(fetch(address));
     // Dropping the runtime would wait for a DNS lookup that has timed out.
     runtime.shutdown_background();
-    let (status, body) = answered.map_err(|why| Error::Failed(format!("no answer from {address}: {why}")))?;
+    let (status, body) = answered.map_err(|why| {
+        Error::Failed(format!(
+            "no answer from {address}: {why}; --address must name the metrics port of a running node"
+        ))
+    })?;
     match (status, String::from_utf8_lossy(&body).trim()) {
         (StatusCode::OK, "ok") => {
             say("ready\n");

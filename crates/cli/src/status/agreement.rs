@@ -3,12 +3,13 @@
 use super::query::NodeStatus;
 use std::collections::{BTreeMap, BTreeSet};
 
+const ALLOW_MISSING: &str = "[cluster] allow_missing_replicas";
 const HOLD: &str = "[cluster] hold_version";
 
 /// If these differ, an outcome depends on which node acts. Each has the value of a node that lacks the key.
 const MUST_AGREE: [(&str, &str); 7] = [
     ("[cluster] default_transactional_mode", "full"),
-    ("[cluster] allow_missing_replicas", "false"),
+    (ALLOW_MISSING, "false"),
     ("[cluster] copysets", "unset"),
     (HOLD, "unset"),
     ("[limits] max_clock_skew", "10s"),
@@ -21,13 +22,17 @@ pub(super) fn warnings(nodes: &[NodeStatus]) -> Vec<String> {
     for keyspace in BTreeSet::from_iter(nodes.iter().flat_map(|node| &node.misplaced)) {
         warnings.push(node::misplaced_warning(keyspace));
     }
+    // A cluster for tests has such keyspaces on purpose.
+    let strict = nodes.iter().filter(|node| node.settings.get(ALLOW_MISSING).is_none_or(|value| value != "true"));
+    for keyspace in BTreeSet::from_iter(strict.flat_map(|node| &node.lack_data_centres)) {
+        warnings.push(format!(
+            "keyspace {keyspace} asks for replicas in a data centre that has no nodes; add nodes there, or run ALTER KEYSPACE"
+        ));
+    }
     for (key, default) in MUST_AGREE {
         let mut by_value: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
         for node in nodes.iter().filter(|node| !node.settings.is_empty()) {
-            // A release without that metric cannot have a hold, and needs none.
-            if key != HOLD || node.required_cluster_version.is_some() {
-                by_value.entry(node.settings.get(key).map_or(default, String::as_str)).or_default().push(node.id);
-            }
+            by_value.entry(node.settings.get(key).map_or(default, String::as_str)).or_default().push(node.id);
         }
         if by_value.len() > 1 {
             let values = Vec::from_iter(by_value.iter().map(|(value, ids)| format!("{value} on {}", names(ids))));

@@ -88,15 +88,18 @@ pub(super) struct NodeStatus {
     /// The replication factors of the users' keyspaces. It is empty if the node does not tell them.
     #[serde(skip)]
     pub(super) factors: Vec<usize>,
-    /// The nodes that it needs for a quorum. A released node does not tell them.
+    /// The nodes that it needs for a quorum.
     #[serde(skip)]
     pub(super) critical: Vec<u32>,
-    /// The sites that it needs for a quorum. A released node does not tell them.
+    /// The sites that it needs for a quorum.
     #[serde(skip)]
     pub(super) dependences: Option<Vec<Dependence>>,
     /// The hardened keyspaces whose replicas are not where their definitions say.
     #[serde(skip)]
     pub(super) misplaced: Vec<String>,
+    /// The keyspaces that ask for replicas in a data centre without nodes.
+    #[serde(skip)]
+    pub(super) lack_data_centres: Vec<String>,
     /// Its own data centre.
     #[serde(skip)]
     pub(super) data_centre: Option<String>,
@@ -320,7 +323,8 @@ async fn read_status(target: &mut Target, timeout: Duration) -> Result<NodeStatu
             .min(),
         critical: critical_nodes(&samples),
         dependences: sites::dependences(&samples),
-        misplaced: sites::misplaced(&samples),
+        misplaced: sites::keyspaces_with(&samples, "accordd_hardened_misplaced"),
+        lack_data_centres: sites::keyspaces_with(&samples, "accordd_missing_data_centre"),
         data_centre: word(&row, 3)?,
         peers: peers(&rows(&connection, PEERS).await?)?,
         members: rows(&connection, MEMBERS).await?.iter().filter_map(member).collect(),

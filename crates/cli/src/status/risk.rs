@@ -17,7 +17,7 @@ pub(super) struct Risk {
 }
 
 /// Combines an estimate from the ring with what the ready nodes report. Only those know the actual replicas, moves and
-/// hardened tables, but a released node reports nothing, and any node notices a failure later than this command.
+/// hardened tables, but a node notices a failure later than this command.
 pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
     let ids = |has: fn(&NodeStatus) -> bool| -> NodeSet {
         nodes.iter().filter(|node| has(node)).map(|node| NodeId(node.id)).collect()
@@ -33,7 +33,8 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
     is_stopped &= !nodes.iter().any(|node| node.ready && has_noticed(node, &unable));
     // The ring shows neither copysets nor racks, so its estimate counts only until the nodes' own lists are current.
     let ready = || nodes.iter().filter(|node| node.ready && !is_cut_off(node, nodes));
-    if ready().all(|node| has_noticed(node, &unable)) && ready().any(|node| !node.critical.is_empty()) {
+    let are_current = unable.is_empty() || ready().all(|node| has_noticed(node, &unable));
+    if are_current && ready().any(|node| !node.critical.is_empty()) {
         critical = NodeSet::default();
     }
     for node in ready() {
@@ -94,7 +95,7 @@ fn counts(all: usize, states: [(usize, &str); 3]) -> String {
     if text.is_empty() { text } else { text + ": " }
 }
 
-/// Whether the verdict of `node` takes the failure of all `unable` nodes into account. A released node's never does.
+/// Whether the verdict of `node` takes the failure of all `unable` nodes into account.
 pub(super) fn has_noticed(node: &NodeStatus, unable: &NodeSet) -> bool {
     let conditions = [Condition::NodeDown, Condition::NodeHung, Condition::NodeFenced, Condition::NodeRefusing];
     let failures = node.problems.iter().filter(|problem| conditions.iter().any(|condition| problem.is(*condition)));
@@ -174,6 +175,15 @@ mod tests {
     #[test]
     fn the_nodes_add_what_the_ring_does_not_show() {
         assert_eq!(after(5, |node| node.critical = vec![2, 1]).text, "losing node 1 or 2 stops writes");
+    }
+
+    #[test]
+    fn a_keyspace_in_one_data_centre_makes_only_its_own_replica_critical() {
+        let risk = after(3, |node| {
+            node.factors = vec![1];
+            node.critical = vec![3];
+        });
+        assert_eq!(risk.text, "losing node 3 stops writes");
     }
 
     #[test]

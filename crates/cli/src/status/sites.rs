@@ -42,10 +42,10 @@ pub(super) fn dependences(samples: &[Sample]) -> Option<Vec<Dependence>> {
     Some(critical.filter_map(|(_, labels, _)| dependence(labels)).collect())
 }
 
-/// The hardened keyspaces that a node finds misplaced.
-pub(super) fn misplaced(samples: &[Sample]) -> Vec<String> {
-    let misplaced = samples.iter().filter(|(name, ..)| name == "accordd_hardened_misplaced");
-    let names = misplaced.filter_map(|(_, labels, _)| label(labels, "keyspace"));
+/// The keyspaces that have a sample of `metric`.
+pub(super) fn keyspaces_with(samples: &[Sample], metric: &str) -> Vec<String> {
+    let names =
+        samples.iter().filter(|(name, ..)| name == metric).filter_map(|(_, labels, _)| label(labels, "keyspace"));
     // The advice has the name in a command, and the node may lie.
     names.filter(|name| name.chars().all(|of| of.is_ascii_alphanumeric() || of == '_')).map(str::to_owned).collect()
 }

@@ -169,7 +169,7 @@ impl CaptureFacts {
         let report = match &self.report {
             Some(report) => report,
             None if self.report_age <= FIRST_REPORT_WAIT => return Vec::new(),
-            None => return silence("the command of 0.3.0 sends no reports, and needs an upgrade"),
+            None => return silence("it has sent no report at all"),
         };
         let limit = Micros(report.period_us.saturating_mul(3).saturating_add(SLACK.0));
         if self.report_age > limit {
@@ -212,7 +212,7 @@ mod tests {
     fn silence_and_old_ages_are_problems() {
         let mut record = CaptureRecord::new(second(0));
         assert_eq!(conditions(&record, 60), []);
-        assert!(record.facts(second(61)).problems(NodeId(1))[0].1.contains("0.3.0 sends no reports"));
+        assert!(record.facts(second(61)).problems(NodeId(1))[0].1.contains("has sent no report at all"));
 
         let empty = CaptureReport { period_us: 10_000_000, full_period_us: 100_000_000, ..CaptureReport::default() };
         record.hear(empty.clone(), second(40));

@@ -53,6 +53,8 @@ pub struct Facts {
     pub refill: Option<String>,
     /// Whether every shard has a quorum, and which nodes those quorums need.
     pub tolerance: Tolerance,
+    /// The keyspaces that have lost their majority, if this node reaches one of the metadata.
+    pub outage: Option<cluster::Outage>,
     /// The members that take no transactional writes.
     pub unable: NodeSet,
     /// The peers that are not connected or do not respond.
@@ -63,6 +65,8 @@ pub struct Facts {
     pub fenced: NodeSet,
     /// How far each of those has compared its rows. It completes "node 3 ...".
     pub rejoins: Vec<(NodeId, String)>,
+    /// The peers that are being removed.
+    pub leaving: NodeSet,
     /// The peers that take no writes.
     pub refusing: NodeSet,
     /// The peers that are fetching transactions that they missed.

@@ -128,7 +128,8 @@ impl Verdict {
     fn judge_members(&mut self, facts: &Facts) {
         let own = facts.node.0;
         if facts.tolerance.is_stopped {
-            let detail = format!("node {own} sees too few replicas that take writes to some partitions");
+            let cause = facts.outage.as_ref().map(|outage| format!(" of {outage}")).unwrap_or_default();
+            let detail = format!("node {own} sees too few replicas that take writes to some partitions{cause}");
             self.report(Condition::PartitionsUnavailable, None, detail);
         }
         self.problems.extend(facts.findings.iter().filter_map(|finding| super::sickness::problem(finding, facts)));
@@ -138,6 +139,7 @@ impl Verdict {
         for node in facts.fenced.iter() {
             let progress = match facts.rejoins.iter().find(|(rejoining, _)| *rejoining == node) {
                 Some((_, progress)) => progress,
+                None if facts.leaving.contains(node) => "leaves the cluster once its data has moved",
                 None => "counts again once it runs and has brought its rows up to date",
             };
             let detail = format!("node {} was fenced, and {progress}", node.0);
@@ -439,6 +441,22 @@ mod tests {
             Condition::CaughtLying => facts.caught_lying = 1,
         }
         facts
+    }
+
+    #[test]
+    fn a_lost_majority_is_named_with_its_keyspace_and_its_cure() {
+        let mut facts = with(Condition::PartitionsUnavailable);
+        facts.outage = Some(cluster::Outage { down: third(), keyspaces: vec!["solo".to_owned()] });
+        let detail = &Verdict::of(&facts).problems[0].detail;
+        assert!(detail.contains("partitions of keyspace solo, which has no majority without node 3"), "{detail}");
+        assert!(detail.ends_with("`accordd node abandon 3`"), "{detail}");
+    }
+
+    #[test]
+    fn a_fenced_node_that_leaves_is_not_expected_back() {
+        let detail = |leaving| Verdict::of(&Facts { fenced: third(), leaving, ..healthy() }).problems.remove(0).detail;
+        assert!(detail(NodeSet::new()).contains("counts again"));
+        assert_eq!(detail(third()), "node 3 was fenced, and leaves the cluster once its data has moved");
     }
 
     #[test]

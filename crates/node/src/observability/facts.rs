@@ -90,6 +90,7 @@ fn add_members(facts: &mut Facts, sources: &Sources, cluster: &Cluster, now: Now
         let statuses = sources.topology.statuses().into_iter();
         facts.rejoins = statuses.filter_map(|(node, status)| Some((node, status.rejoin_progress()?))).collect();
     }
+    facts.leaving = peers.iter().filter(|node| cluster.state_of(*node) == "leaving").collect();
     let refusing = sources.health.peer_refusals.refusing(now.mono);
     facts.refusing = peers.without(&facts.down).iter().filter(|node| refusing.contains(*node)).collect();
     facts.abnormal_state = Some(cluster.state_of(view.node)).filter(|state| *state != "normal");
@@ -103,6 +104,9 @@ fn add_members(facts: &mut Facts, sources: &Sources, cluster: &Cluster, now: Now
     let schema = sources.schema.current();
     let groups = distinct(schema.keyspaces.values().map(|keyspace| keyspace.replication.group()));
     facts.tolerance.add(&cluster.topology, &groups, protocol::quorum::slow_quorum, |node| !unable.contains(node));
+    if facts.tolerance.is_stopped {
+        facts.outage = sources.topology.outage();
+    }
     // Without a quorum for the metadata, no node is ready.
     if view.has_metadata_quorum(|node| !unable.contains(node)) {
         for (member, _) in cluster.metadata.nodes() {

@@ -92,6 +92,14 @@ pub(super) fn add_sites(list: &mut List, contents: Contents<'_>, unable: &NodeSe
             list.add(Kind::Gauge, "accordd_critical_site", &labels, 1, help);
         }
     }
+    for keyspace in contents.schema.iter().flat_map(|schema| schema.keyspaces.values()) {
+        let mut named = keyspace.replication.data_centres().filter(|(_, factor)| *factor > 0);
+        let has_node = |name| contents.cluster.metadata.nodes().any(|(_, member)| member.site.data_centre == name);
+        if named.any(|(name, _)| !has_node(name)) {
+            let help = "1 for each keyspace that asks for replicas in a data centre without nodes";
+            list.add(Kind::Gauge, "accordd_missing_data_centre", &[("keyspace", &keyspace.name)], 1, help);
+        }
+    }
     let Some(policy) = contents.policy else { return };
     let mut sites = sites_in(&contents.cluster.metadata);
     sites.extend(policy.body().placement.sites.clone());
