@@ -17,7 +17,8 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from benches import hardened_statements, markdown
+from benches import figures, hardened_statements, markdown
+from benches.figures import Bar, Panel
 from benches.usage import cpu_ticks, thread_ticks
 from tests.hardened.cluster import NODES, REPLICATION, FourNodes
 
@@ -153,40 +154,32 @@ def table(results: list[Result]) -> str:
         own = [of for of in results if of.variant == variant]
         if variant == PLAIN:
             rates = [[of.per_second for of in own if (of.columns, of.workload) == case] for case in cases]
-            figures = [f"{statistics.median(values):,.0f}/s" for values in rates]
+            texts = [f"{statistics.median(values):,.0f}/s" for values in rates]
         else:
-            figures = [f"{cells[variant, *case]:.2f}" for case in cases]
+            texts = [f"{cells[variant, *case]:.2f}" for case in cases]
         counts = [sum(of.verifications for of in own), sum(of.background_verifications for of in own)]
-        rows.append([variant, *figures, *(f"{count:,}" for count in counts)])
+        rows.append([variant, *texts, *(f"{count:,}" for count in counts)])
     return markdown.table(["variant", *heads, "verifications", "in background"], rows) + "\n"
 
 
 def plot(results: list[Result]) -> str:
     """One panel of bars for each workload and number of columns."""
-    cells, left, width, bar = ratios(results), 200, 150, 17
-    variants, all_columns, workloads = (list(dict.fromkeys(cell[part] for cell in cells)) for part in range(3))
-    height = (len(variants) + 2) * bar
+    cells = ratios(results)
+    variants = list(dict.fromkeys(variant for variant, _, _ in cells))
+    all_columns = list(dict.fromkeys(columns for _, columns, _ in cells))
+    workloads = list(dict.fromkeys(workload for _, _, workload in cells))
+
+    def panel(columns: int, workload: str) -> Panel:
+        found = {variant: cells[variant, columns, workload] for variant in variants}
+        bars = [Bar(variant, ratio, f"{ratio:.2f}", int(variant == PLAIN)) for variant, ratio in found.items()]
+        return Panel(f"{workload.upper()}, {columns} column{'s' * (columns > 1)}", bars, PUBLISHED_RATIOS)
+
     low, high = PUBLISHED_RATIOS
-    shapes = [
-        '<text x="8" y="18"><tspan font-weight="bold">YCSB throughput relative to a quorum table.</tspan> '
-        f"The band is the published result for the best design on Cassandra, {low:.2f} to {high:.2f}.</text>"
-    ]
-    for (variant, columns, workload), ratio in cells.items():
-        x = left + workloads.index(workload) * width
-        y = 50 + all_columns.index(columns) * height + variants.index(variant) * bar
-        if variant == PLAIN:
-            title = f"{workload.upper()}, {columns} column{'s' * (columns > 1)}"
-            shapes.append(f'<text x="{x}" y="{y - 6}" font-weight="bold">{title}</text>')
-            band = f'x="{x + round(low * 100)}" y="{y - 2}" width="{round((high - low) * 100)}"'
-            shapes.append(f'<rect {band} height="{len(variants) * bar}" fill="#f6d89a"/>')
-        if x == left:
-            shapes.append(f'<text x="{x - 8}" y="{y + 11}" text-anchor="end">{variant}</text>')
-        length, colour = round(min(ratio, 1.15) * 100), "#999" if variant == PLAIN else "#2b6cb0"
-        shapes.append(f'<rect x="{x}" y="{y}" width="{length}" height="{bar - 4}" fill="{colour}"/>')
-        shapes.append(f'<text x="{x + length + 3}" y="{y + 11}">{ratio:.2f}</text>')
-    size = f'width="{left + len(workloads) * width}" height="{30 + len(all_columns) * height}"'
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
-    return "\n".join([head, f'<rect {size} fill="white"/>', *shapes, "</svg>\n"])
+    title = (
+        "YCSB throughput relative to a quorum table.\n"
+        f"The band is the published result for the best design on Cassandra, {low:.2f} to {high:.2f}."
+    )
+    return figures.bars(title, [[panel(columns, workload) for workload in workloads] for columns in all_columns])
 
 
 def main() -> None:

@@ -15,8 +15,9 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
-from benches import markdown
+from benches import figures, markdown
 from benches.compare.cli import integer, report_errors
+from benches.figures import Bar, Panel
 from tests.clock import Clock
 from tests.differential.wire import EXECUTE, LENGTH, Connection, parameters, sized
 from tests.launcher import Sandbox
@@ -186,26 +187,17 @@ class Trial:
 
 def plot(results: Results) -> str:
     """For each statement and layout, a bar of the round trips of one client in region a, and marks for the skews."""
-    left, width, bar, scale = 220, 190, 20, 45
-    layouts, skews, names = (list(dict.fromkeys(key[part] for key in results)) for part in range(3))
+    layouts = list(dict.fromkeys(layout for layout, _, _ in results))
+    skews = list(dict.fromkeys(skew for _, skew, _ in results))
+    names = list(dict.fromkeys(name for _, _, name in results))
+
+    def bar(layout: str, name: str) -> Bar:
+        first, *others = (results[layout, skew, name][0][0] for skew in skews)
+        return Bar(name, first, f"{first:.1f}", marks=others)
+
     marks = " and ".join(map(str, skews[1:]))
     title = "Round trips to the nearest majority" + (f"; marks: clock skew of {marks} ms" if marks else "")
-    shapes = [f'<text x="8" y="18" font-weight="bold">{title}</text>']
-    shapes += [f'<text x="{left + nth * width}" y="42">{layout}</text>' for nth, layout in enumerate(layouts)]
-    shapes += [
-        f'<text x="{left - 8}" y="{62 + nth * bar}" text-anchor="end">{name}</text>' for nth, name in enumerate(names)
-    ]
-    for (layout, skew, name), found in results.items():
-        x, y = left + layouts.index(layout) * width, 50 + names.index(name) * bar
-        length = round(min(found[0][0], 3.3) * scale)
-        if skew == skews[0]:
-            shapes.append(f'<rect x="{x}" y="{y}" width="{length}" height="{bar - 4}" fill="#2b6cb0"/>')
-            shapes.append(f'<text x="{x + length + 12}" y="{y + 12}">{found[0][0]:.1f}</text>')
-        else:
-            shapes.append(f'<rect x="{x + length}" y="{y}" width="2" height="{bar - 4}" fill="#dd6b20"/>')
-    size = f'width="{left + len(layouts) * width}" height="{60 + len(names) * bar}"'
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
-    return "\n".join([head, f'<rect {size} fill="white"/>', *shapes, "</svg>\n"])
+    return figures.bars(title, [[Panel(layout, [bar(layout, name) for name in names]) for layout in layouts]])
 
 
 def brief(results: Results) -> str:

@@ -1,17 +1,15 @@
 """The table and the plot of a comparison."""
 
 from collections.abc import Sequence
-from html import escape
 from statistics import median
 
-from benches import markdown
+from benches import figures, markdown
+from benches.figures import Bar, Panel
 
 from .subject import Figures, Load, Subject
 
 # For each load, the rounds of each subject.
 Results = dict[Load, list[list[Figures]]]
-
-COLOURS = ("#2b6cb0", "#dd8452", "#55a868", "#8172b3", "#937860")
 
 
 def cell(rounds: list[Figures], first: list[Figures] | None = None) -> str:
@@ -51,20 +49,9 @@ def cost_table(subjects: Sequence[Subject], results: Results) -> str:
 
 
 def plot(subjects: Sequence[Subject], results: Results) -> str:
-    """One group of bars for each load, scaled to its longest."""
-    left, length, bar, y = 200, 400, 18, 26
-    shapes = [
-        '<text x="8" y="18" font-weight="bold">SimpleBank transactions per second; each load has its own scale</text>'
-    ]
+    grid = []
     for load, each in results.items():
-        shapes.append(f'<text x="{left}" y="{y + 18}" font-weight="bold">{load}</text>')
-        rates, y = [median(it.per_second for it in rounds) for rounds in each], y + 24
-        for index, (subject, rate) in enumerate(zip(subjects, rates, strict=True)):
-            width, colour = round(rate / max(*rates, 1) * length), COLOURS[index % len(COLOURS)]
-            shapes.append(f'<text x="{left - 8}" y="{y + 12}" text-anchor="end">{escape(subject.name)}</text>')
-            shapes.append(f'<rect x="{left}" y="{y}" width="{width}" height="{bar - 4}" fill="{colour}"/>')
-            shapes.append(f'<text x="{left + width + 4}" y="{y + 12}">{rate:,.0f}</text>')
-            y += bar
-    size = f'width="{left + length + 70}" height="{y + 8}"'
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
-    return "\n".join([head, f'<rect {size} fill="white"/>', *shapes, "</svg>\n"])
+        rates = [median(it.per_second for it in rounds) for rounds in each]
+        bars = [Bar(subjects[index].name, rate, f"{rate:,.0f}", index) for index, rate in enumerate(rates)]
+        grid.append([Panel(str(load), bars)])
+    return figures.bars("SimpleBank transactions per second; each load has its own scale", grid, has_one_scale=False)

@@ -68,14 +68,14 @@ fn costs() -> Sweep {
     }
 }
 
-fn main() -> std::io::Result<()> {
+fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = std::env::args().skip(1).find(|argument| argument != "--bench").map_or("target".into(), PathBuf::from);
     let skew = paths("clock skew, ms", &[0, 1, 5, 10, 25, 50, 100], |skew| World { skew, ..LOCAL });
     let regions =
         paths("longest one-way delay, ms", &[5, 10, 25, 50, 100], |delay| World { delay, skew: 1000, ..LOCAL });
     for (name, sweep) in [("skew", skew), ("regions", regions), ("nodes", costs()), ("mix", scaling::mix())] {
         println!("{}", sweep.table());
-        std::fs::write(dir.join(format!("{name}.svg")), sweep.svg())?;
+        sweep.plot(&dir.join(format!("{name}.svg")))?;
     }
     Ok(())
 }

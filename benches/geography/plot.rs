@@ -1,10 +1,11 @@
 //! Line plots as SVG, and the same figures as a table.
 
+use plotters::prelude::*;
+use std::error::Error;
 use std::fmt::Write;
+use std::path::Path;
 
-const COLOURS: [&str; 2] = ["#2b6cb0", "#dd8452"];
-const WIDTH: usize = 260;
-const HEIGHT: f64 = 150.0;
+const COLOURS: [RGBColor; 2] = [RGBColor(0x2b, 0x6c, 0xb0), RGBColor(0xdd, 0x84, 0x52)];
 
 /// One sweep. Each point has a value for each series and measure.
 pub(crate) struct Sweep {
@@ -28,42 +29,27 @@ impl Sweep {
         text
     }
 
-    /// One panel for each measure. The points are evenly spaced, and each vertical axis starts at zero.
-    pub(crate) fn svg(&self) -> String {
-        let size = format!(r#"width="{}" height="250""#, 3 * (WIDTH + 60));
-        let mut svg = format!(
-            r#"<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12"><rect {size} fill="white"/>"#
-        );
-        let text =
-            |x: usize, y: f64, style: &str, text: &str| format!("\n<text x=\"{x}\" y=\"{y:.0}\" {style}>{text}</text>");
-        for (panel, measure) in self.measures.iter().enumerate() {
-            let (left, bottom, centred) = (45 + panel * (WIDTH + 60), 30.0 + HEIGHT, r#"text-anchor="middle""#);
-            let top = self.points.iter().flat_map(|(_, of)| of.map(|of| of[panel])).fold(1.0, f64::max).ceil();
-            let x = |at: usize| left + at * WIDTH / (self.points.len() - 1);
-            svg += &text(left, 16.0, r#"font-weight="bold""#, measure);
-            svg += &text(left + WIDTH / 2, bottom + 34.0, centred, self.axis);
-            for share in [0.0, 0.5, 1.0] {
-                let y = bottom - share * HEIGHT;
-                svg += &text(left - 6, y + 4.0, r#"text-anchor="end""#, &format!("{}", top * share));
-                let _ = write!(svg, r##"<path d="M{left} {y}h{WIDTH}" stroke="#ddd"/>"##);
+    /// Writes one panel for each measure. The points are evenly spaced, and each vertical axis starts at zero.
+    pub(crate) fn plot(&self, path: &Path) -> Result<(), Box<dyn Error>> {
+        let root = SVGBackend::new(path, (1020, 280)).into_drawing_area();
+        root.fill(&WHITE)?;
+        for (panel, area) in root.split_evenly((1, self.measures.len())).iter().enumerate() {
+            let top = self.points.iter().flat_map(|(_, values)| values.map(|of| of[panel])).fold(1.0, f64::max);
+            let mut chart = ChartBuilder::on(area)
+                .caption(self.measures[panel], ("sans-serif", 16))
+                .margin(12)
+                .x_label_area_size(36)
+                .y_label_area_size(48)
+                .build_cartesian_2d(0..self.points.len() - 1, 0.0..top)?;
+            let label = |at: &usize| self.points[*at].0.to_string();
+            chart.configure_mesh().max_light_lines(0).x_label_formatter(&label).x_desc(self.axis).draw()?;
+            for (series, colour) in COLOURS.into_iter().enumerate() {
+                let points = self.points.iter().map(|(_, values)| values[series][panel]).enumerate();
+                let line = chart.draw_series(LineSeries::new(points, colour.stroke_width(2)))?;
+                line.label(self.series[series]).legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], colour));
             }
-            svg.extend(
-                self.points
-                    .iter()
-                    .enumerate()
-                    .map(|(at, (label, _))| text(x(at), bottom + 16.0, centred, &label.to_string())),
-            );
-            for (series, colour) in COLOURS.iter().enumerate() {
-                let point = |(at, (_, of)): (usize, &(u64, [[f64; 3]; 2]))| {
-                    format!("{},{:.1} ", x(at), bottom - of[series][panel] / top * HEIGHT)
-                };
-                let points = String::from_iter(self.points.iter().enumerate().map(point));
-                let _ = write!(svg, r#"<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="2"/>"#);
-            }
+            chart.configure_series_labels().position(SeriesLabelPosition::LowerRight).draw()?;
         }
-        for (at, (series, colour)) in self.series.iter().zip(COLOURS).enumerate() {
-            svg += &text(45 + at * 160, 240.0, &format!(r#"fill="{colour}" font-weight="bold""#), series);
-        }
-        svg + "\n</svg>\n"
+        Ok(root.present()?)
     }
 }

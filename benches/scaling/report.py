@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 from statistics import median
 
-from benches import markdown
-from benches.compare.report import COLOURS
+from benches import figures, markdown
+from benches.figures import Bar, Panel
 
 # NTT's evaluation of Cassandra's Accord: the mix on six machines, as a part of twice that on three.
 PUBLISHED = 1.01
@@ -30,22 +30,11 @@ class Results:
         return "\n\n".join(tables)
 
     def plot(self) -> str:
-        left, length, y = 290, 300, 46
-        bars = [("Cassandra on 6 machines, mix (published)", PUBLISHED, COLOURS[1])]
-        bars += [(name, median(ratios), COLOURS[0]) for name, ratios in self.of_linear.items()]
-        shapes = [
-            '<text x="8" y="18" font-weight="bold">Throughput of each node, against a cluster of three</text>',
-            '<text x="8" y="34">100 % is linear. The nodes of accordd share the cores of one machine.</text>',
-        ]
-        for name, ratio, colour in bars:
-            width = round(ratio * length)
-            shapes.append(f'<text x="{left - 8}" y="{y + 12}" text-anchor="end">{name}</text>')
-            shapes.append(f'<rect x="{left}" y="{y}" width="{width}" height="16" fill="{colour}"/>')
-            shapes.append(f'<text x="{left + width + 4}" y="{y + 12}">{100 * ratio:.0f} %</text>')
-            y += 22
-        size = f'width="{left + length + 110}" height="{y}"'
-        head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
-        return "\n".join([head, f'<rect {size} fill="white"/>', *shapes, "</svg>\n"])
+        found = [("Cassandra on 6 machines, mix (published)", PUBLISHED, 1)]
+        found += [(name, median(ratios), 0) for name, ratios in self.of_linear.items()]
+        bars = [Bar(name, ratio, f"{100 * ratio:.0f} %", series) for name, ratio, series in found]
+        note = "100 % is linear. The nodes of accordd share the cores of one machine."
+        return figures.bars(note, [[Panel("Throughput of each node, against a cluster of three", bars)]])
 
 
 def percent(ratios: list[float]) -> str:

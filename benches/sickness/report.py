@@ -1,10 +1,9 @@
 """The tables and the figure."""
 
 from collections.abc import Iterator
-from html import escape
 
-from benches import markdown
-from benches.compare.report import COLOURS
+from benches import figures, markdown
+from benches.figures import Bar, Panel
 
 from .faults import FAULTS
 from .strain import STRAINS, Outcome
@@ -101,24 +100,12 @@ def target_table(ours: Trials, etcd: Trials) -> str:
 
 def plot(results: dict[str, Trials]) -> str:
     """A bar for each fault and database, all to one scale."""
-    left, length, bar, y = 240, 380, 15, 46
-    longest = max(trial.sick.stall_s for trials in results.values() for trial in trials.values())
-    shapes = [
-        '<text x="8" y="18" font-weight="bold">Longest stall of a hot key for the clients of healthy nodes</text>',
-        '<text x="8" y="34">The dark part is the longest stall before the fault. In etcd, node 1 leads.</text>',
-    ]
+    bars = []
     for name in results["accordd"]:
-        shapes.append(f'<text x="{left - 8}" y="{y + 11}" text-anchor="end">{escape(FAULTS[name].title)}</text>')
-        for (database, trials), colour in zip(results.items(), COLOURS, strict=False):
+        for series, (database, trials) in enumerate(results.items()):
             if trial := trials.get(name):
-                sick, healthy = (round(it.stall_s / longest * length) for it in (trial.sick, trial.healthy))
-                place = f'x="{left}" y="{y}" height="{bar - 2}"'
-                shapes.append(f'<rect {place} width="{sick}" fill="{colour}"/>')
-                shapes.append(f'<rect {place} width="{healthy}" fill-opacity="0.4"/>')
-                label = f"{database} {trial.sick.stall_s:.2f} s"
-                shapes.append(f'<text x="{left + max(sick, healthy) + 4}" y="{y + 11}">{label}</text>')
-                y += bar
-        y += 8
-    size = f'width="{left + length + 110}" height="{y}"'
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
-    return "\n".join([head, f'<rect {size} fill="white"/>', *shapes, "</svg>\n"])
+                sick, healthy = trial.sick.stall_s, trial.healthy.stall_s
+                title = FAULTS[name].title if series == 0 else ""
+                bars.append(Bar(title, sick, f"{database} {sick:.2f} s", series, [healthy]))
+    note = "The mark is the longest stall before the fault. In etcd, node 1 leads."
+    return figures.bars(note, [[Panel("Longest stall of a hot key for the clients of healthy nodes", bars)]])

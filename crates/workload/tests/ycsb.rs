@@ -181,7 +181,7 @@ async fn report_can_be_plotted() {
         let words = ["workload", "plot", "--kind", kind, "-o"].map(Into::into);
         let files = [&out, &json].map(|path| path.clone().into_os_string());
         workload::run(&parsed(words.into_iter().chain(files)), &mut ()).await.expect("render the plot");
-        let svg = std::fs::read_to_string(&out).expect("read the plot");
+        let svg = std::fs::read_to_string(&out).expect("read the plot").replace('\n', "");
         for text in texts {
             assert!(svg.contains(text), "{kind}: {text}");
         }

@@ -51,7 +51,7 @@ pub(crate) struct Panel {
 pub(crate) struct Curve {
     pub(crate) name: String,
     pub(crate) style: CurveStyle,
-    /// Palette index, see [`palette`](crate::plot::palette).
+    /// Selects the colour, the dashes and the mark.
     pub(crate) palette_index: usize,
 }
 

@@ -1,11 +1,8 @@
 //! Plots run reports.
 //!
 //! Reports are read (`result`), grouped into curves (`features`) and turned into a `Figure`.
-//! `layout` positions the elements, and `svg` or `html` renders them. Rendering uses no clock, randomness or
-//! system font, so the same reports always produce the same bytes.
-//!
-//! Plots are SVG from our own code. The HTML legend hides single curves, and plotters and poloto cannot mark a curve
-//! for that. PNG output would add 59 crates and a font.
+//! `svg` or `html` renders it. Rendering uses no clock, randomness or system font, so the same reports always produce the
+//! same bytes. PNG output would need a font.
 
 use std::path::Path;
 
@@ -18,9 +15,7 @@ mod cdf;
 mod features;
 mod figure;
 mod html;
-mod layout;
 mod measure;
-mod palette;
 mod points;
 mod result;
 mod ruler;

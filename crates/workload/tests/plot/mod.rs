@@ -83,7 +83,8 @@ fn html_embeds_the_svg_and_loads_no_external_resources() {
     });
     let page = page.expect("render the plot");
     assert!(page.contains(&svg));
-    let addresses: Vec<_> = page.match_indices("http").map(|(at, _)| &page[at..at + 26]).collect();
+    let mut addresses: Vec<_> = page.match_indices("http").map(|(at, _)| &page[at..at + 26]).collect();
+    addresses.dedup();
     assert_eq!(addresses, ["http://www.w3.org/2000/svg"], "the SVG namespace must be the only URL");
     assert!(!page.contains("src=") && !page.contains("@import") && !page.contains("url("));
 }
@@ -96,7 +97,7 @@ fn curves_can_be_named() {
         (args.kind, args.title) = (PlotKind::Timeline, Some("A & B".to_owned()));
     });
     let svg = svg.expect("render the plot");
-    for text in [">before</text>", ">after &lt;b&gt;</text>", ">A &amp; B</text>"] {
+    for text in ["\nbefore\n", "\nafter &lt;b&gt;\n", "\nA &amp; B\n"] {
         assert!(svg.contains(text), "{text}");
     }
 }
