@@ -15,7 +15,6 @@ mod client_key;
 mod cluster;
 mod error;
 pub mod frame;
-mod frequent_keys;
 pub mod hkdf;
 pub mod identity;
 pub mod keygen;

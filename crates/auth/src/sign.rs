@@ -1,5 +1,6 @@
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey, VerifyingKey};
+use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 
 use crate::Error;
 use crate::signature_cache::cached;
@@ -27,7 +28,11 @@ pub(crate) fn verify(key: &VerifyingKey, message: &[u8], signature: &SignatureBy
     if parsed.normalize_s() != parsed {
         return Err(Error::HighS);
     }
-    if !cached(key, message, signature, || crate::frequent_keys::is_valid(key, message, &parsed)) {
+    // ring verifies about six times as fast as p256. It does not sign, because its signatures are not deterministic.
+    let is_valid = || {
+        UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.to_sec1_point(false)).verify(message, signature).is_ok()
+    };
+    if !cached(key, message, signature, is_valid) {
         return Err(Error::Signature);
     }
     Ok(())
