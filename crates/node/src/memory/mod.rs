@@ -11,15 +11,11 @@
 pub mod guard;
 pub mod host;
 mod medium;
-mod recent;
-
-pub(crate) use recent::RecentBlocks;
 
 use libmimalloc_sys::{
     _mi_option_last, mi_collect, mi_malloc, mi_option_set_default, mi_option_t, mi_realloc, mi_zalloc,
 };
 use mimalloc::MiMalloc;
-use recent::Class;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::c_long;
 
@@ -36,14 +32,11 @@ const fn is_aligned_anyway(layout: Layout) -> bool {
 
 // SAFETY: the size of a block decides whether the system or mimalloc owns it, and `realloc` moves it if that changes.
 // mimalloc can free or resize a block from any of its allocation functions.
-// Every block whose layout has a `Class` is allocated with the size of that class, so it fits all layouts of the class.
 #[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if let Some(class) = Class::of(layout) {
-            class.pop().unwrap_or_else(|| unsafe { mi_malloc(class.size()).cast() })
-        } else if medium::has(layout) {
+        if medium::has(layout) {
             unsafe { System.alloc(layout) }
         } else if is_aligned_anyway(layout) {
             unsafe { mi_malloc(layout.size()).cast() }
@@ -53,9 +46,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        if let Some(class) = Class::of(layout) {
-            unsafe { mi_zalloc(class.size()).cast() }
-        } else if medium::has(layout) {
+        if medium::has(layout) {
             unsafe { System.alloc_zeroed(layout) }
         } else if is_aligned_anyway(layout) {
             unsafe { mi_zalloc(layout.size()).cast() }
@@ -66,21 +57,18 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        match Class::of(layout) {
-            Some(class) => unsafe { class.push(pointer) },
-            None if medium::has(layout) => unsafe { System.dealloc(pointer, layout) },
-            None => unsafe { MiMalloc.dealloc(pointer, layout) },
+        if medium::has(layout) {
+            unsafe { System.dealloc(pointer, layout) }
+        } else {
+            unsafe { MiMalloc.dealloc(pointer, layout) }
         }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let new = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
-        let class = Class::of(new);
-        if class.is_some() && class == Class::of(layout) {
-            pointer
-        } else if medium::has(layout) && medium::has(new) {
+        if medium::has(layout) && medium::has(new) {
             unsafe { System.realloc(pointer, layout, size) }
-        } else if class.is_some() || medium::has(layout) || medium::has(new) {
+        } else if medium::has(layout) || medium::has(new) {
             let moved = unsafe { self.alloc(new) };
             if !moved.is_null() {
                 unsafe {
@@ -159,7 +147,6 @@ mod tests {
     #[test]
     #[expect(unsafe_code, reason = "the test calls GlobalAlloc directly")]
     fn blocks_are_aligned_and_keep_their_bytes_when_they_grow() {
-        let _recent = RecentBlocks::keep();
         for align in [1, 2, 4, 8, 16, 32, 64, 4096] {
             for size in (1..200).chain([1000, 1001, 5000, 20_000, 70_000, 300_000, 3_000_000]) {
                 let layout = Layout::from_size_align(size, align).unwrap();

@@ -5,7 +5,6 @@ use super::switch::SharedSwitch;
 use super::{Batcher, ClaimService, Services, ToPort, WorkerHandle, Workers};
 use crate::clock::Clock;
 use crate::counters::End;
-use crate::memory::RecentBlocks;
 use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
 use crate::quorum_service::QuorumService;
@@ -63,7 +62,6 @@ pub(crate) struct Worker {
     pub(crate) admission: Arc<Admission>,
     pub(crate) port: Arc<cql_server::PortGroup>,
     pub(crate) time: Clock,
-    pub(super) _recent_blocks: RecentBlocks,
 }
 
 impl Worker {
@@ -266,7 +264,7 @@ impl Worker {
         }
     }
 
-    /// See [`cql_server::Backend::list_keys`].
+    /// See [`cql_server::Accord::list_keys`].
     pub(crate) fn list_keys(&self, list: ListKeys, body: Option<protocol::Blob>, answer: Box<dyn FnOnce(Listed)>) {
         if self.is_stopping() {
             return answer(Err((Reason::Stopping, "this node is stopping; use another node".to_owned())));
