@@ -120,6 +120,7 @@ group! { rolling_since_version_6:
 
 group! { long_hold_since_version_4:
     held_data = "tests.upgrade.test_held.HeldUpgrade.test_the_release_reads_all_that_a_held_cluster_has_stored",
+    delegating_load = "tests.upgrade.test_held.HeldUpgrade.test_transactions_that_the_release_delegates_are_applied_once",
 }
 
 group! { long_rollback_since_version_3:

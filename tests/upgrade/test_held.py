@@ -7,7 +7,7 @@ from signal import SIGKILL, SIGTERM
 
 from . import changes, dataset_v3, dataset_v4, everything
 from .cluster import HOLD, released_cluster, wait_until
-from .load import Writer, gateway_session, repeating
+from .load import Writer, bank, gateway_session, repeating
 from .release import CURRENT_VERSION, NEW, OLD, RELEASED_VERSION, only_if
 from .test_rolling_v3 import COLUMNS, assert_no_node_complains
 
@@ -42,9 +42,9 @@ def configure(cluster, holds):
     cluster.configure({HOLD: RELEASED_VERSION} if holds else {})
 
 
-def roll(cluster, program, writers):
+def roll(cluster, program, writers, nodes=None):
     configure(cluster, holds=program == NEW)
-    for node in cluster.nodes:
+    for node in nodes or cluster.nodes:
         assert_no_node_complains(cluster)
         cluster.stop(SIGKILL if node % 2 else SIGTERM, node)
         cluster.start(program, node)
@@ -98,6 +98,35 @@ class HeldUpgrade(unittest.TestCase):
                 roll(cluster, NEW, writers)
                 self.finalise(cluster, writers)
             self.assert_nothing_lost(cluster, writers)
+
+    @only_if(RELEASED_VERSION == 6)
+    def test_transactions_that_the_release_delegates_are_applied_once(self):
+        # A node delegates only if it is busy, and only transactions whose keys have different replicas.
+        load = ("--clients=64", "--warmup=0s", "--pairing=closed", "--duration=2s")
+        with released_cluster(4) as cluster:
+
+            def await_more(metric, nodes):
+                def count():
+                    return sum(cluster.metric(node, metric) for node in nodes)
+
+                before = count()
+                wait_until(f"{metric} rises", lambda: count() > before, pause=0.2)
+
+            bank(cluster, "init", "--rf=3")
+            with repeating(lambda seed: bank(cluster, "run", *load, f"--seed={seed}")):
+                await_more("accordd_delegated_total", cluster.nodes)
+                roll(cluster, NEW, [], nodes=[1, 2])
+                # The new nodes decline, and the released ones then run those transactions themselves.
+                await_more("accordd_undelegated_total", [3, 4])
+                roll(cluster, NEW, [], nodes=[3, 4])
+                self.assert_held(cluster)
+                roll(cluster, OLD, [])
+                await_more("accordd_delegated_total", cluster.nodes)
+                roll(cluster, NEW, [])
+                self.finalise(cluster, [])
+            for node in cluster.nodes:
+                bank(cluster, "check", nodes=[node])
+            assert_no_node_complains(cluster)
 
     def test_the_release_reads_all_that_a_held_cluster_has_stored(self):
         with released_cluster(4, is_secure=True) as cluster, ExitStack() as stack:
