@@ -460,6 +460,34 @@ fn no_source_file_exceeds_the_line_limit() {
     assert_none(&found, "these files must be split");
 }
 
+/// Whether a file reads the formats of earlier releases, or tests that.
+fn reads_old_formats(path: &Path) -> bool {
+    let path = path.strip_prefix(root()).expect("a file of the workspace").to_string_lossy();
+    let is_test = path.ends_with("tests.rs") || (path.contains("tests/") && !path.starts_with("tests/sim/src"));
+    // `execute.rs` has the warnings of stored plans, and `version.rs` states the floor.
+    let readers = ["version1", "/migration", "cql_schema/src/ddl/v", "semantics/execute.rs", "protocol/src/version.rs"];
+    is_test || readers.iter().any(|module| path.contains(module))
+}
+
+/// The running system has one version. What the floor has is simply there, and needs no date.
+#[test]
+fn only_readers_of_old_formats_name_an_old_version() {
+    let floor = protocol::ClusterVersion::FLOOR as u8;
+    let releases = (1..floor).map(|minor| format!(" 0.{minor}.0"));
+    let forbidden = Vec::from_iter(releases.chain((1..=floor).map(|version| format!("cluster version {version}"))));
+    let mut found = Vec::new();
+    for path in sources().iter().filter(|path| !reads_old_formats(path)) {
+        let text = read(path);
+        let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        // A phrase may continue in the next line of a comment.
+        let words = product.split_whitespace().filter(|word| !["//", "///", "//!"].contains(word));
+        let prose = Vec::from_iter(words).join(" ").to_lowercase();
+        let named = forbidden.iter().filter(|phrase| prose.contains(*phrase));
+        found.extend(named.map(|phrase| format!("{}: {phrase}", path.display())));
+    }
+    assert_none(&found, "only the readers of old formats may name a version below the floor");
+}
+
 fn documents() -> impl Iterator<Item = PathBuf> {
     let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"].map(|name| root().join(name));
     let guides = ["benches/README.md", "tests/sim/README.md", "tests/torture/README.md"].map(|name| root().join(name));

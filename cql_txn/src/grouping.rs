@@ -1,8 +1,8 @@
 //! Groups and aggregates whose keys and arguments are plain columns, so that they need no evaluation of expressions.
 //!
-//! From cluster version 6, the replica of a range read computes such groups. It returns only whole groups, which it has
-//! aggregated in the order of their rows, so the result is that of the coordinator. It leaves any other rows to the
-//! coordinator, including those of a group whose sum fails or overflows.
+//! The replica of a range read computes such groups. It returns only whole groups, which it has aggregated in the order
+//! of their rows, so the result is that of the coordinator. It leaves any other rows to the coordinator, including those
+//! of a group whose sum fails or overflows.
 //!
 //! ```text
 //! body    length | grouping in MessagePack | kind of the inner body | inner body      kind 12, with the plan's version

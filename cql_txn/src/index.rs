@@ -3,13 +3,12 @@
 //! Each replica indexes its own rows, and an index only narrows the listing of a scan. The scan reads and filters the
 //! partitions that are listed, so an index may list too many, such as those of deleted rows, but never too few.
 //!
-//! From cluster version 3, the read of a partition with many rows carries a term too, and returns only the rows that
-//! have it. That result does not depend on whether the replica has used its index. From version 6, it carries the terms
-//! of all indexed conditions, also ranges, and the replica chooses an index.
+//! The read of a partition with many rows carries the terms of all indexed conditions, also ranges, and returns only the
+//! rows that have them. The replica chooses an index. The result does not depend on whether it has used one.
 //!
 //! ```text
 //! body   index id u32 | definition | term | plan          kind 6, with the version of the plan
-//!        0xffffffff | lookups in MessagePack | plan       the same from cluster version 6, unless there is only one term
+//!        0xffffffff | lookups in MessagePack | plan       the same, unless there is only one term
 //! ```
 
 use crate::BodyKind;

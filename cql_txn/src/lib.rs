@@ -90,7 +90,7 @@ pub mod mode_change {
     pub use crate::result::with_warning;
     pub use crate::row::{Batch, Converter};
     pub use crate::template::plan_part;
-    pub use cql_schema::ddl::mode_change::{begins_change, step_body};
+    pub use cql_schema::ddl::mode_change::step_body;
     pub use cql_schema::{Frozen, ModeChange};
 }
 

@@ -20,7 +20,7 @@ const PREFIX: &str = "overflow in ";
 /// The most warnings about overflows in one result.
 const WARNINGS_MAX: usize = 8;
 
-/// The rule of a table, from the most lenient. Only [`Self::Wrap`] exists below cluster version 6.
+/// The rule of a table, from the most lenient.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 #[repr(u8)]
 pub(crate) enum OnOverflow {

@@ -26,7 +26,7 @@
 //!            with the flag 4: length | constraints in MessagePack
 //! read       the backwards byte also holds the read mode, shifted left by one; columns may be clustering columns
 //!            if its top bit is set, a byte budget follows it; a column with both top bits is fetched as cells
-//! write      times u8, 4 = gc_grace_seconds u32; 8 = keep deletions, which needs cluster version 3
+//! write      times u8, 4 = gc_grace_seconds u32; 8 = keep deletions
 //! test       11 = any fetched column has a value
 //! returning  5 | read | columns u16*, or 6 | rows | filter* | limit per partition + 1,
 //!            or 7 | page rows | page bytes | flags u8, 1 = may complete | returning of kind 1, 4 or 6
@@ -35,9 +35,9 @@
 //! filter     the other codes of [`FilterKind`]
 //! ```
 //!
-//! From cluster version 6, a plan of either version that computes a number states the [`OnOverflow`] of each table in the
-//! flags of its first column: 4 = warn, 8 = fail. That version also adds the flag 8 of a header, [`Header::omits_columns`],
-//! and the flag 2 of a page, [`PageLimit::counts_rows`].
+//! A plan of either version that computes a number states the [`OnOverflow`] of each table in the flags of its first
+//! column: 4 = warn, 8 = fail. The flag 8 of a header is [`Header::omits_columns`], and the flag 2 of a page is
+//! [`PageLimit::counts_rows`].
 
 mod decode;
 mod derived;
@@ -194,7 +194,7 @@ pub(crate) const CELLS: u16 = WRITE_TIME | TIME_TO_LIVE;
 pub(crate) const ROW_TIMES: u16 = CELLS;
 
 /// A column of the read of an [`Op::KeepKey`] that stands for the row: the newest write time of its values and its
-/// liveness marker (version 2, from cluster version 5). Column 0 is part of the key, so it has no write time of its own.
+/// liveness marker (version 2). Column 0 is part of the key, so it has no write time of its own.
 pub(crate) const ROW_WRITE_TIME: u16 = WRITE_TIME;
 
 /// The version of a plan's layout, without its flags.
@@ -323,16 +323,16 @@ pub(crate) struct PlanWrite<'a> {
     pub(crate) ttl: Option<u32>,
     /// The table's `gc_grace_seconds`, if the write may leave a retained tombstone (version 2).
     pub(crate) grace: Option<u32>,
-    /// Whether its deletions are retained although it has no USING TIMESTAMP (version 2, from cluster version 3).
+    /// Whether its deletions are retained although it has no USING TIMESTAMP (version 2).
     pub(crate) keeps_deletions: bool,
     /// Whether `keeps_deletions` also retains the deletion that assigning a whole collection implies, after the new
-    /// elements have expired (version 2, from cluster version 4).
+    /// elements have expired (version 2).
     pub(crate) keeps_overwrites: bool,
-    /// Whether its tombstones and expiring values beat equal stored ones (version 2, from cluster version 5). A second
-    /// later they would anyway, and only a write that beats the stored data competes with the plan's other writes.
+    /// Whether its tombstones and expiring values beat equal stored ones (version 2). A second later they would anyway,
+    /// and only a write that beats the stored data competes with the plan's other writes.
     pub(crate) wins_ties: bool,
-    /// Whether its values beat the stored ones with the same timestamp and expiry, whatever their bytes (version 2, from
-    /// cluster version 6). They have a TTL, so a second later they would anyway.
+    /// Whether its values beat the stored ones with the same timestamp and expiry, whatever their bytes (version 2). They
+    /// have a TTL, so a second later they would anyway.
     pub(crate) renews: bool,
     /// Whether a range deletion with `keeps_deletions` fails if its partition can retain no more (version 2, from cluster
     /// version 7). Otherwise it deletes the rows, and warns.

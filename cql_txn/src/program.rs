@@ -61,7 +61,7 @@ use serde::{Deserialize, Serialize};
 /// A program with more uses of stored values may take long although it is small, so it joins no bundle.
 const QUICK_USES_MAX: usize = 160;
 
-/// The layout of a body that needs cluster version 5. It only adds variants and trailing fields.
+/// The layout of a body with selective reads or filtered views. It only adds variants and trailing fields.
 pub(crate) const LAYOUT_2: u8 = 2;
 
 /// A bound program, without its footprint.

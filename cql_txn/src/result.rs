@@ -22,10 +22,10 @@ pub struct TxnResult {
     /// Warnings for the client, for example about an increment that found no value.
     pub warnings: Vec<String>,
     /// The branches that a BEGIN TRANSACTION has taken. Every IF, ELSE IF and ELSE has a number, from 1 in text order.
-    /// `None` if it has evaluated no IF, or ran below cluster version 3.
+    /// `None` if it has evaluated no IF.
     pub branches: Option<Vec<u32>>,
-    /// For a page of a SELECT, the live rows that the replicas have returned to its filters. It is 0 for other statements,
-    /// and below cluster version 6.
+    /// For a page of a SELECT, the live rows that the replicas have returned to its filters. It is 0 for other
+    /// statements.
     pub rows_read: u64,
 }
 

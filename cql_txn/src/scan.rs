@@ -2,8 +2,8 @@
 //!
 //! The first page of a SELECT that names its partitions starts with one transaction over all of them, which usually is
 //! the whole answer. Everything else is read with separate reads of one partition each, and [`Isolation`] says when the
-//! caller must run those in a snapshot. A SELECT that does not name its partitions lists them first, and from cluster
-//! version 3 the replicas read most of them on the way.
+//! caller must run those in a snapshot. A SELECT that does not name its partitions lists them first, and the replicas
+//! read most of them on the way.
 
 mod access;
 mod combine;

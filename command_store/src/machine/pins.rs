@@ -33,7 +33,7 @@ const FETCHED_MAX: usize = 64;
 pub struct PinnedSnapshot {
     /// Its owner and its limits.
     pub terms: SnapshotTerms,
-    /// Present from cluster version 6 on.
+    /// Present if a client may repeat the request that has opened the snapshot.
     origin: Option<SnapshotOrigin>,
     state: PinState,
     /// The node that has opened it.

@@ -5,8 +5,7 @@
 //! uniformly slow cluster has no late nodes and is not burdened with extra rounds. The same median tells when a read
 //! is late.
 //!
-//! The failure detector's slow voters are late whatever their last vote was. Votes show trouble before the detector does,
-//! and they are the only evidence before cluster version 5.
+//! The failure detector's slow voters are late whatever their last vote was. Votes show trouble before the detector does.
 //!
 //! A replica's distance does not count as latency. Repeated reads and split bundles would make a busy cluster busier, so
 //! such a cluster waits up to `rpc_timeout` for a reader that has just failed.

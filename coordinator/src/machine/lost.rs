@@ -10,7 +10,8 @@
 //! that is left must promise the recovery, and reports such an outcome, or the data of the parts of a bundle. If the shard
 //! was abandoned, the replicas afterwards refuse the outcomes and parts of lower ballots.
 //!
-//! A rebuild before cluster version 6 has left no such mark. Its loss shows only if a replica has committed the transaction.
+//! Stored metadata may lack the mark of an earlier rebuild. That loss shows only if a replica has committed the
+//! transaction.
 
 use super::subject::Subject;
 use super::{Env, reshape};

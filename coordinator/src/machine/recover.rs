@@ -164,7 +164,7 @@ impl Recovering {
     }
 }
 
-/// Whether the transaction is a bundle of cluster version 4, whose members must not wait for each other's conflicts.
+/// Whether the transaction is a bundle that can be split, whose members must not wait for each other's conflicts.
 ///
 /// Its fast path needs all electors, or a privileged coordinator and one more of three. That replaces
 /// both purposes of the waits:

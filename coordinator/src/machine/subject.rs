@@ -182,7 +182,7 @@ impl Subject {
         if self.members.is_empty() { 1 } else { self.waiting_members().count() }
     }
 
-    /// Whether the transaction is a bundle of cluster version 4.
+    /// Whether the transaction is a bundle whose members can be decided one by one.
     pub(super) fn can_split(&self) -> bool {
         self.txn.as_ref().is_some_and(|txn| protocol::bundle::can_split(&txn.body))
     }

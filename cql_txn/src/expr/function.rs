@@ -92,7 +92,7 @@ impl Builtin {
     /// The result if an argument is an [empty value](Type::may_be_empty), which most functions take for null.
     pub(super) fn of_empty(&self, arguments: &[Option<&[u8]>], is_replicated: bool) -> Option<Option<Vec<u8>>> {
         match (self, arguments) {
-            // In a plan this has always been an error. The others get an empty value only from cluster version 4.
+            // In a plan this is an error, which replicas must repeat. Elsewhere the result is an empty value.
             (Self::Reinterpret(_), _) if is_replicated => None,
             (Self::Reinterpret(ty), [Some([])]) if ty.may_be_empty() => Some(Some(Vec::new())),
             (Self::ToJson(ty), [Some([])]) if ty.may_be_empty() => Some(Some(b"null".to_vec())),

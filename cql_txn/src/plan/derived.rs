@@ -29,7 +29,7 @@ pub(crate) struct Derived {
     pub(crate) bounds: Vec<(Comparison, Expr)>,
     /// For a read of a unique index, the type of the value whose ordered bytes are the partition key.
     pub(crate) indexed: Option<Type>,
-    /// Replaces `indexed` from cluster version 5. `partition` then has a value for each of these columns.
+    /// Replaces `indexed`, which only stored plans have. `partition` then has a value for each of these columns.
     #[serde(default)]
     pub(crate) index_columns: Vec<(Type, Analyzer)>,
     /// Whether the partition key may be `''` or `0x`, as only that of a view can.

@@ -11,7 +11,7 @@ use crate::expr::Expr;
 const USES_MAX: usize = 32;
 
 impl Steps<'_> {
-    /// The version of the body with which Accord runs the plan from cluster version 3 on.
+    /// The version of the body with which Accord runs the plan.
     pub(crate) fn replicated_version(&self) -> u8 {
         self.version() | crate::PLAN_LARGE | if self.needs_metering() { crate::PLAN_METERED } else { 0 }
     }

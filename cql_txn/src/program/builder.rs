@@ -69,7 +69,7 @@ enum Stage {
     Fencing(Fence),
     /// The table is a base without views or row images.
     Releasing,
-    /// Release 0.4.0 has stored values in the reason of a failure.
+    /// The stored reason of a failure quotes values.
     Redacting,
 }
 

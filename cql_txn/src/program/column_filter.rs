@@ -1,4 +1,4 @@
-//! The restrictions of a view or unique index that need cluster version 5.
+//! The restrictions of a view or unique index on the values of columns.
 
 use crate::plan::{Filter, FilterKind};
 use crate::row::CellWrite;

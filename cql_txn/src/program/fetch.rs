@@ -45,7 +45,7 @@ pub(crate) enum Fetch {
     /// The detail is what the program's native body reads.
     Native,
     /// Like [`Self::Row`] if the copy is small. Otherwise it copies nothing, and the detail is null. This variant and the
-    /// following ones need cluster version 5.
+    /// following ones need [`super::LAYOUT_2`].
     SmallRow(Bytes),
     /// Like [`Self::SmallRow`], for a copy of up to [`IMAGE_BYTES_MAX`].
     RowImage(Bytes),

@@ -125,7 +125,7 @@ impl<'m> Maintenance<'m> {
         Some(names)
     }
 
-    /// A program of cluster version 4 replaces each row of a view that changes.
+    /// A program of the first layout replaces each row of a view that changes.
     fn write_whole_rows(&mut self, base: &'m Base, key: &Key, write: Bytes) -> Result<(), Failure> {
         let entries = self.working_set.entries(key, &write)?;
         let names = self.affected(base, key, &entries).ok_or_else(super::damaged)?;

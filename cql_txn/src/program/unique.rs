@@ -20,7 +20,7 @@ const SHOWN_MAX: usize = 100;
 /// The partition key under which a unique index has some values. Equal values have equal keys, as 1.0 and 1.00 do.
 #[derive(Default)]
 pub(crate) struct IndexKey<'t> {
-    /// The key before cluster version 5, which may be too long.
+    /// The key in a program of the first layout, which may be too long.
     pub(crate) ordered: Vec<u8>,
     types: smallvec::SmallVec<[&'t Type; 2]>,
 }
@@ -124,7 +124,7 @@ fn sent_values(index: &View, key: &Key, base: TableId, statement: &Statement) ->
     Some(sent)
 }
 
-/// The error for a second row with this `key`. `cause` is the base table and the statement, from cluster version 5.
+/// The error for a second row with this `key`. `cause` is the base table and the statement, if the program records them.
 pub(super) fn duplicate(index: &View, key: &Key, cause: Option<(TableId, &Statement)>) -> Error {
     let mut message =
         format!("{} {}: another row has it; nothing was written", crate::Rejection::Duplicate.prefix(), index.name);

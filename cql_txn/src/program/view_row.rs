@@ -60,7 +60,7 @@ impl PrimaryKey {
 pub(super) struct BaseRow<'b> {
     base: &'b Base,
     group: u8,
-    /// Whether the program has the rules of cluster version 5.
+    /// Whether the program has the rules of [`super::LAYOUT_2`].
     is_v5: bool,
     /// The values of its primary key.
     key: Vec<Vec<u8>>,

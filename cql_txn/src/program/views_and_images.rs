@@ -80,7 +80,7 @@ pub(super) struct View {
     pub(super) extension: Extension,
 }
 
-/// What only the views of cluster version 5 have.
+/// What only the views in a program of [`super::LAYOUT_2`] have.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Extension {
     /// The regular columns of the base in the key, after [`View::regular`].

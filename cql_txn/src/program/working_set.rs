@@ -388,7 +388,7 @@ impl WorkingSet {
         footprint.extend(used);
         paranoid!(
             self.is_selective || !self.is_guess || !footprint.values().flatten().any(Fetch::needs_version_5),
-            "a program of cluster version 4 fetches whole rows"
+            "a program of the first layout fetches whole rows"
         );
         footprint
     }

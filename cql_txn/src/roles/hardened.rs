@@ -5,8 +5,8 @@
 //! is created.
 //!
 //! A creator's grant is stored like one by `GRANT ALL`. So a grant that looks like it covers no hardened table while the
-//! ordinary object exists, and it is removed with that object. From cluster version 4, GRANT and REVOKE record in
-//! [`Role::hardened`] what a grant covers, wherever that rule could be wrong.
+//! ordinary object exists, and it is removed with that object. GRANT and REVOKE record in [`Role::hardened`] what a grant
+//! covers, wherever that rule could be wrong.
 
 use super::{Catalog, Need, Rights, Role};
 use cql_schema::Schema;
@@ -86,8 +86,7 @@ impl Rights {
         self.check_covered(need, ordinary).map_err(|mut error| {
             if let Some(statement) = self.hardened.missing_grant(need) {
                 error.message += &format!(
-                    ". The same holds for a GRANT ALL from before cluster version 4. With that version or a later one \
-                     active, a superuser can run: {statement}"
+". The same holds for a stored GRANT ALL that looks like a creator's grant. A superuser can run: {statement}"                    
                 );
             }
             error

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! captured   format=3 | count | (member u8 | length | part)* | [write]
-//! part       write, or from cluster version 4: format=4 | length | the written rows as they were, as a write | write
+//! part       write, or: format=4 | length | the written rows as they were, as a write | write
 //! ```
 //!
 //! The members of a bundle share one execution time, and their writes to a partition are composed. The feed needs each
 //! one as it was, so the wrapper lists them. The last write is the composed one, and is omitted if it is the only part.
 //!
-//! From cluster version 5 on, a row as it was has a tombstone if it was too large, so that its values are left out.
+//! A row as it was has a tombstone if it was too large, so that its values are left out.
 
 use cql_value::encoding::{Reader, put_bytes, put_count};
 use protocol::Bytes;

@@ -108,7 +108,7 @@ impl<'a> Header<'a> {
     /// The rows to purge before the header is purged at `horizon`: those of all unswept deletions, once one of them is
     /// below the horizon, and those of the retained tombstones that end.
     ///
-    /// A tombstone that ends is swept again, because 0.4.0 stored another replica's mark over rows that were not swept.
+    /// A tombstone that ends is swept again, because a stored mark may be another replica's, over rows that were not swept.
     pub(crate) fn deleted_spans(&self, horizon: u64) -> Vec<Span> {
         let (mut spans, mut open) = (Vec::new(), None);
         for (start, deletions) in self.decode().unwrap_or_default() {

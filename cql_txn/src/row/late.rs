@@ -2,8 +2,8 @@
 //!
 //! The coordinator's *first attempt* runs the batch's own statements for the partition, so they have the effect that they
 //! have alone. A *replay* has only the batch's entries, and must lose to later writes; see [`winners`]. Both store a
-//! [`Receipt`], and whichever executes second writes nothing. Below cluster version 4 there are no receipts, and the first
-//! attempt too has only the entries.
+//! [`Receipt`], and whichever executes second writes nothing. A body of version 1 has no receipt, and its first attempt
+//! too has only the entries.
 //!
 //! ```text
 //! version 1  0, or 1 | default timestamp 8 | rest

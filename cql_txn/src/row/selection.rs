@@ -1,5 +1,5 @@
-//! Chooses the cells in a copy of a row, so that a program reads only the columns that it needs. It needs cluster
-//! version 5, and its rules are part of the format of programs.
+//! Chooses the cells in a copy of a row, so that a program reads only the columns that it needs. Its rules are part of
+//! the format of programs.
 //!
 //! Any value keeps its row alive, so a copy has at least the *outline* of each column: its cells with their times, but with
 //! empty values, and of a collection only the elements that may outlast all others.

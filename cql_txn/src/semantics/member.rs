@@ -16,7 +16,7 @@ use protocol::{Blob, Key};
 
 /// See [`protocol::Semantics::bundling`].
 pub(super) fn bundling(body: &Blob) -> Bundling {
-    // Only a plan of cluster version 3 is large, and a metered one may take long.
+    // A plan that is not marked large is small, and a metered one may take long.
     if body.version & (crate::PLAN_LARGE | crate::PLAN_METERED) != crate::PLAN_LARGE {
         return Bundling::Never;
     }

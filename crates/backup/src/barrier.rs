@@ -17,7 +17,7 @@
 //!   the frozen node in it would have failed its next probe.
 //!
 //! The backup therefore has every transaction that was acknowledged before `t`, and none that began after it. No clock
-//! enters this argument. Below cluster version 3 the nodes cannot pause, and the point is as exact as their clocks.
+//! enters this argument.
 //!
 //! # Whole transactions
 //!

@@ -133,8 +133,8 @@ impl Files {
         })
     }
 
-    /// The last full backup of a lost cluster, and the first of an empty one that was founded with its id. Releases up to
-    /// 0.4.0 stored both in one location. Read the segments between the [`Self::restarts`] first.
+    /// The last full backup of a lost cluster, and the first of an empty one that was founded with its id. A location
+    /// without an owner may hold both. Read the segments between the [`Self::restarts`] first.
     pub fn refounding(&self) -> Option<(&Full, &Full)> {
         // A restore has filled the last cluster, so its operator knows of the loss.
         if self.fulls.last()?.schema.feed.lineage.is_some() {

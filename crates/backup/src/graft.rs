@@ -143,7 +143,7 @@ impl Graft {
     }
 
     /// A restored table with a feed sends its consumers to a snapshot. A copy beside the original must not do that to the
-    /// consumers of the keyspace. Below cluster version 4, some nodes would let a consumer go on without the rows.
+    /// consumers of the keyspace.
     fn keeps_feed(&self) -> bool {
         !self.is_copy
     }

@@ -13,13 +13,13 @@ const FORMAT: u32 = 1;
 /// The format of a manifest that has [`Manifest::salvage`]. An older build must not restore it without that check.
 const SALVAGE_FORMAT: u32 = 2;
 
-/// The format of a manifest with a field that needs cluster version 4.
+/// The format of a manifest with batch logs, views, row images, omitted tables or encryption.
 const V4_FORMAT: u32 = 3;
 
-/// The format of a manifest whose schema has a view that the nodes of 0.4.0 would maintain wrongly.
+/// The format of a manifest whose schema has a view that needs the rules of version 5 DDL.
 const V5_FORMAT: u32 = 4;
 
-/// The format of a manifest whose schema has a strict table, which the nodes of 0.5.0 would treat as an ordinary one.
+/// The format of a manifest whose schema has a strict table.
 const LATEST_FORMAT: u32 = 5;
 
 /// A random number that tells the files and snapshots of different backups apart.

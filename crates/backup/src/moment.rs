@@ -8,8 +8,9 @@ use cql_txn::{Build, CqlSemantics, REQUESTS_TABLE, Schema, Table};
 use protocol::{Bytes, ChangeKey, Entry, Hlc, Key, Micros, RowFormat, TableId};
 use std::collections::BTreeSet;
 
-/// A restore also applies the changes of this long before the point of its full backup, where the segments have them.
-/// Under release 0.3.0, a coordinator whose clock was behind could commit below the point after the snapshot was taken.
+/// A restore also applies the changes of this long before the point of its full backup, where the segments have them. A
+/// stored backup may lack a transaction that a coordinator with a slow clock committed below the point after the
+/// snapshot.
 const OVERLAP: Micros = Micros::from_secs(10);
 
 /// A keyspace and a table.

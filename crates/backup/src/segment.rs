@@ -7,11 +7,11 @@ use cql_txn::SchemaLog;
 use protocol::{Bytes, ChangeKey, ChangeKind, Hlc};
 use serde::{Deserialize, Serialize};
 
-/// The version of a segment with a view that the nodes of 0.4.0 would maintain wrongly, so that its command restores none.
-/// The layout is that of version 1. Version 2 is an encrypted file.
+/// The version of a segment with a view that needs the rules of version 5 DDL. The layout is that of version 1.
+/// Version 2 is an encrypted file.
 const VERSION_WITH_VIEWS: u8 = 3;
 
-/// Like [`VERSION_WITH_VIEWS`], for a strict table, which the nodes of 0.5.0 would treat as an ordinary one.
+/// Like [`VERSION_WITH_VIEWS`], for a strict table.
 const VERSION_WITH_STRICT_TABLES: u8 = 4;
 
 /// The version that a segment needs for this write of the whole schema, if that is not the first.
@@ -23,7 +23,7 @@ fn version_with_schema(write: &[u8]) -> Option<u8> {
     schema.tables().any(|(_, table)| table.is_view_of_v5()).then_some(VERSION_WITH_VIEWS)
 }
 
-/// Which changes a segment has. One that lacks a group needs cluster version 4.
+/// Which changes a segment has.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct SegmentId {
     /// Their execution times.

@@ -45,7 +45,7 @@ pub enum Request {
         /// The encoded roles.
         roles: Bytes,
     },
-    /// Answered by [`Reply::Version`]. A build that supports only cluster version 2 fails to decode it.
+    /// Answered by [`Reply::Version`].
     Version,
     /// Hold votes and proposals for at most [`PAUSE_MAX`], then probe.
     Pause(BackupId),

@@ -194,7 +194,7 @@ impl Archive {
         }
         self.listed = list_segments(&location).await?;
         self.is_continuous = self.has_ledger || !self.listed.is_empty();
-        // Release 0.3.0 could put a single backup into the location of a continuous one. It then counts as a full backup.
+        // A single backup in the location of a continuous one counts as a full backup.
         if self.find_full("").await?.is_some() && !self.is_continuous {
             self.files.fulls.retain(|full| full.folder.is_empty());
             self.files.ledger = Ledger::default();

@@ -38,7 +38,7 @@ pub struct Progress {
     stage: Stage,
     /// Where the next part of that stage starts.
     position: Option<StoredPosition>,
-    /// Absent below cluster version 4, where the quorum tables are read as they are by then.
+    /// Absent if the quorum tables are read as they are by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     quorum: Option<QuorumSnapshot>,
 }

@@ -16,7 +16,7 @@ pub(crate) struct Ownership {
     pub(crate) origin: Option<Origin>,
 }
 
-/// `None` below cluster version 5, and without Accord.
+/// `None` without Accord.
 pub(crate) async fn identity(nodes: &Nodes) -> Result<Option<Identity>, Error> {
     if nodes.are_hardened_only() {
         return Ok(None);

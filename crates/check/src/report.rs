@@ -82,7 +82,7 @@ pub struct Report {
     pub notes: BTreeSet<String>,
 }
 
-/// Starts a note that rules a rebuild out. A released command cannot decode a further field, but prints the notes.
+/// Starts a note that rules a rebuild out. It is a note because the commands of 0.6.0 cannot decode a further field.
 const NO_REBUILD: &str = "a rebuild is unsafe, because ";
 
 impl Report {

@@ -138,7 +138,7 @@ async fn run_on(address: &str, security: &Security, args: &Args) -> Result<Repor
             Some(Reply::Refused(why)) => return Err(Failure::Refused(why)),
             Some(Reply::Unavailable(why)) => return Err(failure(why)),
             None => {
-                let why = "the node cannot run a check: it is older than 0.5.0, or serves only hardened tables";
+                let why = "the node cannot run a check: it serves only hardened tables";
                 return Err(Failure::Unreachable(why.to_owned()));
             }
         }

@@ -31,8 +31,8 @@ impl Response {
 
     /// The branches that a transaction has taken. Every IF, ELSE IF and ELSE has a number, from 1 in text order.
     ///
-    /// `None` unless the request had [`Payload::branches`] or [`Payload::trace`], and the transaction has evaluated an IF at
-    /// cluster version 3 or later.
+    /// `None` unless the request had [`Payload::branches`] or [`Payload::trace`], and the transaction has evaluated an
+    /// IF.
     pub fn branches(&self) -> Option<Vec<u32>> {
         match self.payload.text(BRANCHES_KEY)? {
             "none" => Some(Vec::new()),

@@ -87,7 +87,7 @@ impl Response {
         let is_system = |column: &Column| cql_txn::is_system_keyspace(&column.keyspace);
         match (self.payload.get(TRANSACTION_KEY), &self.answer) {
             (Some(state), _) if !state.is_empty() => Ok(state),
-            // A node of 0.4.0 returns no state for the statements that run outside the transaction.
+            // These statements run outside the transaction, so they need no new state.
             (None, Answer::SetKeyspace(_)) => Ok(sent),
             (None, Answer::Rows(rows)) if rows.columns().iter().any(is_system) => Ok(sent),
             _ => Err(Error::misuse("the server returned no state; a proxy may drop payloads")),

@@ -1,8 +1,8 @@
 //! Tells apart clusters with the same configuration, such as one that has lost all its disks and its successor.
 //!
-//! The first epoch that a cluster proposes at version 5 fixes its identity. A new cluster needs an epoch for the shards of
-//! its first keyspace, so it has the identity before any table. New and rebuilt nodes get it with the metadata. A restore
-//! does not copy the metadata, so a restored cluster has its own.
+//! The first epoch that a cluster proposes fixes its identity. A new cluster needs an epoch for the shards of its first
+//! keyspace, so it has the identity before any table. New and rebuilt nodes get it with the metadata. A restore does not
+//! copy the metadata, so a restored cluster has its own.
 
 use crate::Metadata;
 use cql_txn::{FeedState, Schema};

@@ -133,9 +133,9 @@ pub enum Message {
     Fetch(Register, u64),
     /// A committed value.
     Value(Register, Bytes),
-    /// Replaces `Status` from cluster version 6 on.
+    /// A status with the lease that the sender grants.
     Heartbeat(Status, Lease),
-    /// What the sender has measured. It needs cluster version 6, and is sent only if there are several data centres.
+    /// What the sender has measured. It is sent only if there are several data centres.
     Distances(Distances),
     /// It needs cluster version 7, and is sent only while a link is down, and once afterwards.
     Links(Links),

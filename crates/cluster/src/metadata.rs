@@ -86,12 +86,12 @@ pub struct Metadata {
     /// The cluster's identity. If it is set, so is `feed_floor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
-    /// Whether the metadata's replicas are chosen so that no data centre or rack has half of them. Nodes of earlier
-    /// releases would choose others, so it needs cluster version 6. `identity` is then set too.
+    /// Whether the metadata's replicas are chosen so that no data centre or rack has half of them. `identity` is then set
+    /// too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_spread: bool,
-    /// The data centres whose replicas are the electors of a keyspace without the `fast_path` option. Empty for all. It
-    /// needs cluster version 6, and `is_spread` is then set.
+    /// The data centres whose replicas are the electors of a keyspace without the `fast_path` option. Empty for all.
+    /// Otherwise `is_spread` is set.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub core: BTreeSet<String>,
 }

@@ -129,7 +129,7 @@ impl Cluster {
     pub(crate) fn with_current_trust(&self, schema: &Schema, origin: Origin) -> Option<Metadata> {
         let Origin { node, rebuilt, has_received } = origin;
         let trust = &self.metadata.map.trust;
-        // No cut-over before cluster version 6 has recorded its receivers.
+        // Stored metadata may come from a cut-over that has not recorded its receivers.
         let is_unrecorded = has_received && self.metadata.moving.is_none() && !trust.received.contains_key(&node);
         let is_obsolete = |blamed, table| schema.has_dropped(table) || self.state_of(blamed) == "left";
         // Without a blame a rebuild needs no epoch, because a check learns of it from the handshakes.

@@ -72,7 +72,7 @@ impl Table {
         ))
     }
 
-    /// The columns that were dropped at cluster version 3 or later, by name.
+    /// The columns that were dropped with a record of it, by name.
     pub fn dropped_columns(&self) -> impl Iterator<Item = DroppedColumn<'_>> {
         self.options.iter().filter_map(|(option, value)| {
             let name = option.strip_prefix(OPTION_PREFIX)?;

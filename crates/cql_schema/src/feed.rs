@@ -11,8 +11,8 @@ pub(crate) const CDC: &str = "cdc";
 /// The table option that adds row images to the feed.
 pub(crate) const ROW_IMAGES: &str = "cdc_row_images";
 
-/// The stored option which shows that `cdc` was set at cluster version 3. Earlier coordinators ignore `cdc`, so it could
-/// not take effect at one point of an upgrade. No statement can name this option.
+/// The stored option which shows that `cdc` has turned the feed on. A stored schema may have `cdc` from a time when that
+/// option had no effect. No statement can name this option.
 const CAPTURE: &str = "cdc:capture";
 
 /// The part of the schema that concerns the feed.

@@ -1,7 +1,7 @@
 //! The stored schema: a snapshot, and the statements that have changed it since.
 //!
-//! From cluster version 3 a statement writes only itself. It writes a new snapshot once the statements have half the size
-//! of the old one, so the bytes per statement do not depend on the size of the schema.
+//! A statement writes only itself. It writes a new snapshot once the statements have half the size of the old one, so the
+//! bytes per statement do not depend on the size of the schema.
 //!
 //! ```text
 //! snapshot   format=1 | version u64 | MessagePack

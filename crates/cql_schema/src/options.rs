@@ -27,7 +27,7 @@ pub(crate) const KEEP_DELETIONS: &str = "keep_deletions";
 /// `accordd import` refuses to write to a table that has it.
 pub(crate) const IMPORT_FINISHED: &str = "import_finished";
 
-/// Whether an overflow or arithmetic on null is an error. The value `true` needs cluster version 6.
+/// Whether an overflow or arithmetic on null is an error.
 pub(crate) const STRICT: &str = "strict";
 
 /// How a table that is not transactional stores `strict = true`, which the rules of stored DDL refuse for it.
@@ -141,7 +141,7 @@ impl Table {
         self.options.get(STRICT).and_then(|text| parse_boolean(text)).unwrap_or(version >= ClusterVersion::V7)
     }
 
-    /// Whether the table stores `strict = true`, which a node before cluster version 6 would ignore.
+    /// Whether the table stores `strict = true`.
     pub fn says_strict(&self) -> bool {
         asks_for_strictness(&self.options)
     }

@@ -1,6 +1,6 @@
 //! Keeps the values of rows out of the schema, which is readable even in an encrypted backup.
 //!
-//! The error that ends the build of a unique index quotes the duplicates. Release 0.4.0 stored it in the schema as it was.
+//! The error that ends the build of a unique index quotes the duplicates. A stored schema may have it as it was.
 
 use crate::ddl::{Ddl, ViewChange};
 use crate::{Build, Schema, Table, decode_exactly};

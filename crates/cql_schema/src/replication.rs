@@ -10,7 +10,7 @@ pub struct Replication {
     pub factor: u8,
     /// The entries of the `replication` option, with `class` as a short name.
     pub options: BTreeMap<String, String>,
-    /// Absent, also from the encoding, unless the keyspace was created or altered at cluster version 2.
+    /// Absent, also from the encoding, if the keyspace was last defined by DDL of version 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<Layout>,
 }

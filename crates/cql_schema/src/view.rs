@@ -23,7 +23,7 @@ pub(crate) const ALL_COLUMNS: &str = "view:all";
 pub(crate) const UNIQUE: &str = "view:unique";
 /// All indexed columns, if [`UNIQUE`] does not describe them. See [`UniqueIndex`].
 pub(crate) const UNIQUE_COLUMNS: &str = "view:columns";
-/// Present if a node before cluster version 5 could not maintain the view.
+/// Present if the view needs the rules of version 5 DDL.
 pub(crate) const VERSION_5: &str = "view:v5";
 /// The ids of the base's dropped columns, separated by spaces. See [`Table::follows_drops`].
 pub(crate) const DROPPED: &str = "view:dropped";
@@ -101,7 +101,7 @@ pub enum Build {
         rows: u64,
     },
     /// Nothing reads the view. Writers still remove entries from a unique index, because a writer of the stage before
-    /// would take them for duplicates. Only release 0.4.0 has stored reasons that quote values of the base.
+    /// would take them for duplicates. A reason that quotes values of the base is redacted.
     Failed(String),
     /// The view can be read.
     Done,
@@ -146,7 +146,7 @@ impl Table {
         self.clustering().last().is_some_and(Column::is_tie_breaker)
     }
 
-    /// Whether it holds a view or unique index that needs cluster version 5.
+    /// Whether it holds a view or unique index that needs the rules of version 5 DDL.
     pub fn is_view_of_v5(&self) -> bool {
         self.options.contains_key(VERSION_5)
     }

@@ -174,7 +174,7 @@ impl Type {
         }
     }
 
-    /// The type that a new column or field gets at cluster version 2. A user type keeps the fields it was created with.
+    /// The type that a new column or field gets. A user type keeps the fields it was created with.
     #[must_use]
     pub fn with_v2_order(self) -> Self {
         match self {

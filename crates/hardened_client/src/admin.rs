@@ -29,7 +29,7 @@ pub struct Draft {
     schema: Schema,
     /// The sites as the administrator knows them. They are signed only if the draft `may_place`.
     sites: Sites,
-    /// Whether the cluster has version 6.
+    /// Whether the members can follow a placement.
     may_place: bool,
 }
 

@@ -54,7 +54,7 @@ impl IdentityReports {
         keys.has_signed(&report.message(&self.nonce), signature).then_some(report)
     }
 
-    /// Whether no node has sent a report, as before cluster version 5.
+    /// Whether no node has sent a report.
     pub(super) fn is_empty(&self) -> bool {
         !self.replies.values().any(|reply| matches!(reply, Ok(Some(Ok(_)))))
     }

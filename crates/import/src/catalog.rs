@@ -38,10 +38,6 @@ pub(crate) struct Catalog {
     pub(crate) has_element_times: bool,
     /// Whether they take a frozen collection, which early releases of Cassandra 3 and 4 refuse.
     pub(crate) has_frozen_times: bool,
-    /// Whether it is an accordd cluster that takes comments on more than tables, as from cluster version 4 on.
-    pub(crate) takes_comments: bool,
-    /// Likewise for views and unique indexes.
-    pub(crate) takes_views: bool,
     pub(crate) builds: Builds,
 }
 

@@ -13,7 +13,7 @@ pub(crate) struct Progress {
     /// The names of the source and the target.
     clusters: [String; 2],
     tables: BTreeMap<String, TableProgress>,
-    /// The id and the identity of the target. Releases up to 0.4.0 did not record them.
+    /// The id and the identity of the target. A stored file may lack them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     target: Option<String>,
 }

@@ -273,12 +273,12 @@ async fn create(target: &Side, steps: &[Step]) -> Result<(), Error> {
     Ok(())
 }
 
-/// A target below cluster version 3 would refuse every single row.
+/// A target without USING EXPIRY would refuse every single row.
 async fn check_version(target: &Side, tables: &[Layout]) -> Result<(), Error> {
     let Some(layout) = tables.iter().find(|layout| !layout.has_counters()) else { return Ok(()) };
     let table = format!("{}.{}", quoted(&layout.keyspace), quoted(&layout.table));
     let checked = target.check(&format!("INSERT INTO {table} JSON ? USING EXPIRY 0")).await;
-    checked.map_err(|error| error.during("the import needs cluster version 3 and USING EXPIRY"))
+    checked.map_err(|error| error.during("the import needs a target with USING EXPIRY"))
 }
 
 /// Pairs each table with what its progress is valid for, and drops the progress that is not.

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::catalog::{
     Build, Builds, Catalog, Cluster, Column, Keyspace, Role, Table, Unsupported, View, first_statement, is_system,
-    is_unique, map_literal, quoted,
+    map_literal, quoted,
 };
 use crate::pace::PageSize;
 use crate::rows::{Statement, items};
@@ -207,15 +207,9 @@ async fn catalog(side: &Side) -> Result<Catalog, Error> {
         catalog.is_accordd || accepts(side, "SELECT writetime(member_of) FROM system_auth.roles").await?;
     catalog.has_frozen_times =
         catalog.is_accordd || accepts(side, "SELECT writetime(replication) FROM system_schema.keyspaces").await?;
-    catalog.takes_comments = catalog.is_accordd && accepts(side, "COMMENT ON KEYSPACE k IS NULL").await?;
-    // Both came with cluster version 4.
-    catalog.takes_views = catalog.takes_comments;
     catalog.keyspaces = keyspaces(side).await?;
-    let has_builds = |keyspace: &Keyspace| {
-        !keyspace.views.is_empty() || keyspace.tables.values().flat_map(|table| table.indexes.values()).any(is_unique)
-    };
-    if catalog.takes_views || catalog.is_accordd && catalog.keyspaces.values().any(has_builds) {
-        catalog.builds = builds_in(&entries(side, SELECT_BUILDS).await?);
+    if catalog.is_accordd {
+        catalog.builds = builds_in(&optional_entries(side, SELECT_BUILDS).await?);
     }
     for (name, keyspace) in catalog.keyspaces.iter_mut().filter(|(name, _)| !is_system(name)) {
         for entry in optional_entries(side, &format!("DESCRIBE KEYSPACE {}", quoted(name))).await? {

@@ -1,4 +1,4 @@
-//! Journals a large value once from cluster version 4 on, and sends it once from version 5 on.
+//! Journals a large value once, and sends it once.
 //!
 //! A value that a client writes is in the body of its transaction, and again in the outcome. The delta with the outcome
 //! leaves such bytes out, and names their place in the body, which is in the same or an earlier delta. Apply does

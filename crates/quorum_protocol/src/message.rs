@@ -228,7 +228,7 @@ pub enum Message {
     SharedRead { id: u64, read: SharedRead, form: Form },
     /// A replica's reply.
     Response { id: u64, response: Response },
-    /// Lists partitions. With `is_fence`, which only cluster version 2 uses, the replica also refuses writes to the table for a while.
+    /// Lists partitions. `is_fence` is always false, and keeps the positions of the fields.
     List { id: u64, list: ListKeys, is_fence: bool },
     /// The reply to `List`.
     Listed { id: u64, keys: KeysListed },
@@ -241,8 +241,7 @@ pub enum Message {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         ranges: Vec<Range>,
     },
-    /// The reply to `Compare`. It covers the interval up to `to`. It has a `source` only if both builds support cluster
-    /// version 3.
+    /// The reply to `Compare`. It covers the interval up to `to`.
     Compared {
         id: u64,
         to: Option<EntryPosition>,
@@ -264,7 +263,7 @@ pub enum Message {
     /// The reply to `FetchPage`; `None` if the replica refuses.
     Page { id: u64, page: Option<Page> },
     /// Stands in for the reply to any request, if that reply or the request was dropped. A host also makes one in the
-    /// name of a peer. Sending one requires cluster version 4.
+    /// name of a peer.
     Dropped { id: u64, cause: Cause },
     /// Like `Read`, but an answer of more than `limit` bytes is `Withheld`.
     ReadWithin { id: u64, read: Read, form: Form, limit: u32 },

@@ -5,7 +5,7 @@
 //! answer     is cut u8 | (name | value)*                                     ascending names, the header first
 //! ```
 //!
-//! From cluster version 6, a query whose first byte also has the flag 2 has a [`Narrowing`] in MessagePack after its limit.
+//! A query whose first byte also has the flag 2 has a [`Narrowing`] in MessagePack after its limit.
 
 use crate::codec::{encoded, put_bytes};
 use crate::format::Format;

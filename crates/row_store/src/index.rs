@@ -95,7 +95,7 @@ fn reindex(
             Some(change) => change.is_some(),
             None => snapshot.get(&marker)?.is_some(),
         };
-        // Below cluster version 4, the entry was listed under each of its terms.
+        // Without the mark, a stored entry is listed under each of its terms.
         if !is_marked {
             old = all_terms(values[0]);
         }

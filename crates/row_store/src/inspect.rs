@@ -97,7 +97,7 @@ fn look_up(
         let is_listed = |term: &[u8]| snapshot.get(&key::indexed(index.id, term, &stored)).map(|key| key.is_some());
         let mut terms = terms::of(&index.indexer, &at.key, &at.name, &value);
         if terms == [OVERFLOW] && !is_listed(OVERFLOW)? {
-            // Below cluster version 4, the entry was listed under each of its terms.
+            // Without the mark, a stored entry is listed under each of its terms.
             terms = (index.indexer)(&at.key, &at.name, &value, usize::MAX);
         }
         for term in terms {

@@ -6,7 +6,7 @@
 use protocol::{Indexer, Key};
 
 /// The term that stands for all terms of an entry that has too many. It is longer than any other term, and sorts after
-/// all of them. Storing it needs cluster version 4.
+/// all of them.
 pub(crate) const OVERFLOW: &[u8] = &[0xff; 257];
 
 /// The memory for the terms of one entry, each of which counts for the entry's key and `TERM_COST`. These numbers are part

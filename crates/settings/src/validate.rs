@@ -19,10 +19,10 @@ type Checked = Result<(), Problem>;
 /// Maximum size of the keys and dependencies in a message or journal record.
 const KEYS_AND_DEPS: u64 = 4 << 20;
 
-/// Maximum size of a journal record apart from the transaction body, before cluster version 3.
+/// Maximum size of a journal record apart from the transaction body, unless the transaction is large.
 const RECORD_BESIDE_BODY: u64 = SizeLimits::STANDARD.outcome as u64 + KEYS_AND_DEPS;
 
-/// From cluster version 3 on, every node stores and passes on a transaction of this size, whatever its configuration.
+/// Every node stores and passes on a transaction of this size, whatever its configuration.
 pub(crate) const TXN_MAX: u64 = 16 << 20;
 
 impl Config {

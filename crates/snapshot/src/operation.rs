@@ -25,7 +25,7 @@ const RENEWALS_MAX: usize = 1024;
 pub enum Request {
     /// Open a snapshot of as many of these replication groups as possible. Release it after an error too.
     ///
-    /// An origin needs cluster version 6, and so do [`Self::Resume`] and [`Self::Finish`].
+    /// Only a snapshot with an origin can use [`Self::Resume`] and [`Self::Finish`].
     Open(SnapshotId, SnapshotTerms, Option<SnapshotOrigin>, BTreeSet<u8>),
     /// Open a [statement snapshot](SnapshotId::of_statements) of a table in this group. It needs cluster version 7.
     OpenTable(SnapshotId, TableId, u8),

@@ -96,8 +96,8 @@ pub struct Token {
 }
 
 impl Token {
-    /// Whether the snapshot was opened at cluster version 6 or later.
-    pub fn is_of_version_6(&self) -> bool {
+    /// Whether the snapshot has an origin, so that its client may repeat requests.
+    pub fn has_origin(&self) -> bool {
         self.binding.is_some()
     }
 

@@ -180,7 +180,7 @@ pub(crate) struct Storm {
     /// The order in which nodes are chosen to stay faulty while a majority heals, and their failure mode.
     pub(crate) leaving: Vec<NodeId>,
     pub(crate) away: Away,
-    /// Whether the nodes keep the cluster time. Otherwise they use their system clocks, as below cluster version 3.
+    /// Whether the nodes keep the cluster time. Otherwise they use their system clocks.
     #[serde(default)]
     pub(crate) keeps_time: bool,
 }

@@ -156,7 +156,7 @@ pub struct Options {
     pub(crate) has_feed: bool,
     #[serde(default)]
     pub(crate) has_bundles: bool,
-    /// Whether bundles have the format of cluster version 3, and so are never split.
+    /// Whether bundles have the format without splits, and so are never split.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_old_bundles: bool,
     /// Whether workers are often busy, so that bundles wait for members.

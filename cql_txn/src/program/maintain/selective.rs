@@ -1,4 +1,4 @@
-//! Maintains views from cluster version 5 on, without reading or writing whole rows.
+//! Maintains views without reading or writing whole rows.
 //!
 //! While a row keeps its key in a view, the view gets only the cells that the base gets. That is right during a build too:
 //! the view's row may then be a part of the base's, and the copy adds the rest. A row that gets a new key is written whole,

@@ -71,7 +71,7 @@ impl Late {
             let value = match purge_entry(own_header, name, value, 0) {
                 Ok(Some(value)) => value,
                 Ok(None) => continue,
-                // Release 0.3.0 executes version 1 like this. The batch log sends no such entry.
+                // A stored body of version 1 must execute as it always has. The batch log sends no such entry.
                 Err(Undecodable) if self.replay.is_none() => continue,
                 Err(Undecodable) => return None,
             };

@@ -29,11 +29,5 @@ pub(super) fn between(current: &Policy, next: &Policy) -> Option<String> {
             lines.push(format!("The move cannot be cancelled, and ends only once node {} has its rows.", node.0));
         }
     }
-    for keyspace in current.definitions().keyspaces.values() {
-        let is_listed = |policy: &Policy| policy.body().placement.groups.contains_key(&keyspace.replication.group());
-        if is_listed(next) && !is_listed(current) {
-            lines.push(format!("Clients of release 0.5.0 or earlier can no longer use keyspace {}.", keyspace.name));
-        }
-    }
     (!lines.is_empty()).then(|| lines.join("\n"))
 }

@@ -96,7 +96,7 @@ impl Contacts {
         cluster::decode(&reply).ok_or_else(|| format!("{address}: the node cannot list the members"))
     }
 
-    /// What a move waits for, as the end of a line. A released node does not tell.
+    /// What a move waits for, as the end of a line.
     pub(super) async fn explanation(&mut self) -> Option<String> {
         let awaited = self.ask_first::<Option<String>>(&Request::Explain).await.ok()?.ok()??;
         Some(format!("; it waits for {}", awaited.replace(char::is_control, " ")))

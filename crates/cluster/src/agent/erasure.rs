@@ -3,9 +3,8 @@
 //! Such rows miss later deletions, so the node must erase them before it receives the same range again. A move begins
 //! only when its receivers report that they have, and the erasure can therefore be put off without harm to safety.
 //!
-//! The rows of a shard in which the node is fenced are stale. From cluster version 4 on the node keeps them, and
-//! `difference.rs` brings them up to date. Before that version it erases them, but only when nothing else keeps their
-//! replacement from beginning: they are the last copy if the other replicas lose their disks.
+//! The rows of a shard in which the node is fenced are stale. The node keeps them, and `difference.rs` brings them up to
+//! date. They are the last copy if the other replicas lose their disks.
 
 use super::Agent;
 use super::interface::{Effect, Job};

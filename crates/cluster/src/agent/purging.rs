@@ -19,14 +19,14 @@ const UNLIMITED: Hlc = Hlc(u64::MAX);
 
 impl<H: Hooks> Agent<H> {
     /// The GC watermark from which no transaction reads a table that this `version` of the schema has dropped. `None`
-    /// until all participants have reported, which they do from cluster version 3 on. It leaves out the `skipped` groups.
+    /// until all participants have reported. It leaves out the `skipped` groups.
     pub fn drop_bound(&self, now: Now, version: u64, skipped: GroupSet) -> Option<Hlc> {
         drop_bound(&self.cluster, &self.statuses(now), version, skipped)
     }
 
     /// The highest horizon at which this node may purge rows.
     pub fn purge_limit(&self, now: Now) -> Hlc {
-        // At cluster version 1 no node reports anything, and none gains a shard.
+        // Before the founding no node reports anything, and none gains a shard.
         if self.local.is_enabled { purge_limit(&self.cluster, &self.statuses(now)) } else { UNLIMITED }
     }
 

@@ -11,7 +11,7 @@
 //! A transaction that also has keys in an unavailable shard cannot finish, so its shards never get to the second step.
 //! They [`keep`] the node, and are then blocked like the unavailable one. The rest of the cluster stops waiting for them.
 //!
-//! The first step may be cancelled like any move. Both use only the formats of cluster version 2.
+//! The first step may be cancelled like any move.
 
 use super::{cancel_move, following};
 use crate::{Cluster, Metadata, Move};

@@ -220,7 +220,7 @@ impl Table {
                 Ok(())
             }
             TableChange::With { mode, options } => {
-                // A coordinator that has yet to learn of cluster version 3 must not cut a change short.
+                // A stored statement that sets the mode at once must not cut a change short.
                 let mode = mode.filter(|_| self.mode_change().is_none());
                 self.transactional_mode = mode.unwrap_or(self.transactional_mode);
                 self.options.extend(options.clone());

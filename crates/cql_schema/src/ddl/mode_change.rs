@@ -8,8 +8,8 @@ use protocol::{Blob, TableId, Token};
 use std::collections::BTreeMap;
 
 impl Ddl {
-    /// The form at cluster version 3 of an ALTER that sets the mode. Its effect must not depend on the coordinator's
-    /// schema, which may be older than the change.
+    /// The stored form of an ALTER that sets the mode. Its effect must not depend on the coordinator's schema, which may
+    /// be older than the change.
     pub(super) fn with_online_mode(&self) -> Option<Self> {
         let Self::AlterTable { keyspace, name, if_exists, change: TableChange::With { mode: Some(mode), options } } =
             self
@@ -70,9 +70,4 @@ pub fn step_body(schema: &Schema, keyspace: &str, table: &Table, next: ModeChang
     let change = TableChange::ModeStep { table: table.id, next };
     let ddl = Ddl::AlterTable { keyspace: keyspace.to_owned(), name: table.name.clone(), if_exists: true, change };
     ddl.encode(schema)
-}
-
-/// Whether `body` is an ALTER that changes the mode of a table with its rows.
-pub fn begins_change(body: &Blob) -> bool {
-    body.kind == crate::BLOB_DDL && Ddl::decode(&body.bytes).is_some_and(|ddl| ddl.changes_mode_online())
 }

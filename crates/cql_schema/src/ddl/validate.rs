@@ -34,9 +34,9 @@ impl Ddl {
     }
 
     /// The id and replication group of the quorum table that the statement makes transactional.
-    pub fn leaves_quorum(&self, schema: &Schema) -> Option<(TableId, u8)> {
-        let (keyspace, table) = self.target(schema).filter(|(_, table)| table.storage() == Storage::Quorum)?;
-        (self.new_mode() == Some(TransactionalMode::Full)).then_some((table.id, keyspace.replication.group()))
+    pub fn leaves_quorum(&self, schema: &Schema) -> Option<TableId> {
+        let (_, table) = self.target(schema).filter(|(_, table)| table.storage() == Storage::Quorum)?;
+        (self.new_mode() == Some(TransactionalMode::Full)).then_some(table.id)
     }
 
     fn new_mode(&self) -> Option<TransactionalMode> {

@@ -175,7 +175,7 @@ fn key_columns(base: &Table, key: &PrimaryKey, at: At) -> Result<Vec<Column>, Er
     Ok(columns)
 }
 
-/// Checks the columns of a restriction, and returns whether a view needs cluster version 5 for it.
+/// Checks the columns of a restriction, and returns whether it needs a filter of version 5 DDL.
 fn check_relation(base: &Table, relation: &Relation, is_ignored: bool) -> Result<bool, Error> {
     let mut needs_v5 = false;
     for name in relation.columns() {

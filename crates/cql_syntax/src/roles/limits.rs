@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 /// The units of a timeout with their milliseconds, the largest first.
 const UNITS: [(&str, u32); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// What the clients of a role may ask of each node. `None` is unlimited. Limits require cluster version 5.
+/// What the clients of a role may ask of each node. `None` is unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RoleLimits {
     /// The most requests that have not been answered.

@@ -1,6 +1,6 @@
 //! Decides which replication groups are listed, and moves them towards the definitions of their keyspaces.
 //!
-//! A group stays on the ring for as long as that fits its keyspaces, because clients up to release 0.5.0 can use no other.
+//! A group stays on the ring for as long as that fits its keyspaces, so that its rows need not move.
 
 use super::Draft;
 use cql_txn::{Ddl, Layout, Replication, Schema};
@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
 
 fn needs_version_6(what: &str) -> String {
-    format!("{what} needs cluster version 6 on all but f members; {}", ClusterVersion::HOW_TO_RAISE)
+    let floor = ClusterVersion::FLOOR as u8;
+    format!("{what} needs cluster version {floor} on all but f members; {}", ClusterVersion::HOW_TO_RAISE)
 }
 
 /// The ranges of a group as they are.
@@ -40,7 +41,7 @@ fn leader<'k>(schema: &'k Schema, group: u8, ring: &Ring<'_>) -> Result<(&'k str
 }
 
 impl Draft {
-    /// Takes the sites of some nodes, and whether the members have attested to cluster version 6.
+    /// Takes the sites of some nodes, and whether the members have attested that they can follow a placement.
     #[must_use]
     pub fn with_sites(mut self, sites: Sites, may_place: bool) -> Self {
         self.sites.extend(sites);

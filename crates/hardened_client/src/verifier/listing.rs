@@ -167,7 +167,7 @@ impl Listing {
             && statement.digest == Some(Crypto::answer_digest(data))
             && let Some(mut page) = quorum_protocol::decode::<KeysListed>(data)
         {
-            // A correct replica may have taken such keys from a lying client under release 0.2.0.
+            // A correct replica may hold such keys from a lying client, in files from before replicas checked them.
             page.keys.retain(is_nameable);
             if self.is_well_formed(&page) {
                 self.pages.insert(statement.node, page);

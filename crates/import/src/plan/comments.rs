@@ -16,9 +16,6 @@ pub(super) fn plan(plan: &mut Plan, name: &str, keyspace: &Keyspace, target: &Ca
     let commented = Vec::from_iter(known.filter_map(|text| comment_in(text).ok()).map(|comment| place(&comment)));
     let is_comment = |text: &&String| text.starts_with("COMMENT ON") && !text.starts_with("COMMENT ON TABLE");
     for text in keyspace.annotations.iter().filter(is_comment) {
-        if !target.takes_comments {
-            return plan.note(&subject, "comments on anything but tables need cluster version 4, and are left out");
-        }
         let comment = match comment_in(text) {
             Ok(comment) => comment,
             Err(why) => {

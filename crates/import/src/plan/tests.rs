@@ -59,9 +59,9 @@ fn types_come_in_the_order_of_their_use_and_a_second_plan_is_empty() {
 }
 
 #[test]
-fn comments_follow_their_objects_unless_the_target_has_its_own_or_takes_none() {
+fn comments_follow_their_objects_unless_the_target_has_its_own() {
     let annotated = |texts: &[&str]| {
-        let mut catalog = Catalog { takes_comments: true, ..catalog(vec![("t", table("int"))]) };
+        let mut catalog = catalog(vec![("t", table("int"))]);
         catalog.keyspaces.get_mut("k").unwrap().annotations = texts.iter().map(ToString::to_string).collect();
         catalog
     };
@@ -72,7 +72,7 @@ fn comments_follow_their_objects_unless_the_target_has_its_own_or_takes_none() {
         "COMMENT ON COLUMN k.left_out.v IS 'd'",
         "SECURITY LABEL ON COLUMN k.t.v IS 'e'",
     ]);
-    let first = planned(&source, &Catalog { takes_comments: true, ..catalog(vec![]) });
+    let first = planned(&source, &catalog(vec![]));
     assert_eq!(
         made(&first.steps),
         ["keyspace k", "table k.t", "the comment on keyspace k", "the comment on column k.t.v"]
@@ -80,8 +80,6 @@ fn comments_follow_their_objects_unless_the_target_has_its_own_or_takes_none() {
     assert_eq!(first.notes[0], "keyspace k: security labels are left out");
     let second = planned(&source, &annotated(&["COMMENT ON KEYSPACE k IS 'its own'"]));
     assert_eq!(made(&second.steps), ["the comment on column k.t.v"]);
-    let older = planned(&source, &catalog(vec![]));
-    assert!(older.steps.len() == 2 && older.notes[1].contains("need cluster version 4"), "{:?}", older.notes);
 }
 
 #[test]
@@ -251,7 +249,7 @@ fn a_view_is_planned_until_the_target_has_built_the_same_one() {
             View { base: "t".to_owned(), filter: filter.to_owned(), has_all_columns: true, table: table("int") };
         view.table.columns[1].kind = "clustering".to_owned();
         catalog.keyspaces.get_mut("k").unwrap().views.insert("m".to_owned(), view);
-        Catalog { takes_views: true, builds: [("materialized view k.m".to_owned(), build)].into(), ..catalog }
+        Catalog { builds: [("materialized view k.m".to_owned(), build)].into(), ..catalog }
     };
     let filter = "p > 0 AND v IS NOT NULL";
     let source = with_view(filter, Build::Done);
@@ -262,7 +260,6 @@ fn a_view_is_planned_until_the_target_has_built_the_same_one() {
     assert!(
         planned(&source, &with_view("p > 1 AND v IS NOT NULL", Build::Done)).losses[0].contains("another definition")
     );
-    assert!(planned(&source, &catalog(vec![])).losses[0].contains("requires cluster version 4"));
 }
 
 #[test]
@@ -272,6 +269,6 @@ fn a_view_is_planned_without_the_restriction_that_its_source_ignores() {
     let filter = "p IS NOT NULL AND v IS NOT NULL".to_owned();
     let view = View { base: "t".to_owned(), filter, has_all_columns: true, table: table("int") };
     source.keyspaces.get_mut("k").unwrap().views.insert("m".to_owned(), view);
-    let plan = planned(&source, &Catalog { takes_views: true, ..catalog(vec![]) });
+    let plan = planned(&source, &catalog(vec![]));
     assert!(plan.views[0].text.contains("WHERE p IS NOT NULL PRIMARY KEY"), "{}", plan.views[0].text);
 }

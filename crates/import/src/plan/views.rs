@@ -30,7 +30,7 @@ pub(super) fn plan(
             planner.add(format!("unique index {keyspace}.{name}"), base, |planner| planner.index(name, base, options));
         }
     }
-    // Since 0.5.0, the schema tables do not list these.
+    // The schema tables do not list these.
     for (what, build) in &source.builds {
         if let (Some(name), Build::Failed(_)) = (what.strip_prefix(&format!("unique index {keyspace}.")), build)
             && content.tables.values().all(|table| !table.indexes.contains_key(name))
@@ -78,9 +78,6 @@ impl Planner<'_> {
     fn check_base(&self, base: &str) -> Result<(), String> {
         let keyspace = self.keyspace;
         let table = self.schema.table(keyspace, base).ok_or("its table is not copied")?;
-        if !self.target.takes_views {
-            return Err("it requires cluster version 4; finish the upgrade of all nodes of the target".to_owned());
-        }
         if table.storage() == Storage::Accord {
             return Ok(());
         }

@@ -2,7 +2,7 @@
 
 use super::ModeChanges;
 use cql_server::{Answer, NewTxn};
-use cql_txn::mode_change::{begins_change, with_warning};
+use cql_txn::mode_change::with_warning;
 use cql_txn::{Outcome, TxnResult, decode_result};
 use protocol::{Blob, TableId, TxnTrace};
 use std::time::Duration;
@@ -17,22 +17,15 @@ const POLL_PERIOD: Duration = Duration::from_millis(10);
 const GOES_ON: &str = "the table is changing its mode in the background, and takes transactions once that has ended; \
                        accord.mode_changes shows the progress";
 
-/// Runs `txn`, which alters the `table` with this id and group. Returns `None` if the node stops first.
+/// Runs `txn`, which alters `table`. Returns `None` if the node stops first.
 pub(crate) async fn alter_mode(
     service: &ModeChanges,
-    table: (TableId, u8),
+    table: TableId,
     txn: NewTxn,
 ) -> Option<(Answer, Option<Box<TxnTrace>>)> {
-    let is_online = begins_change(&txn.body);
-    // Nodes of cluster version 2 cannot copy rows, so the table must be and stay empty.
-    if !is_online && let Err(error) = service.quorum.fence_if_empty(table).await {
-        service.worker.handle().capacity.release();
-        return Some((Answer::Quorum(Err(error)), None));
-    }
     let (mut answer, txn_trace) = service.worker.transact(txn).await?;
-    if is_online
-        && let Answer::Applied { result, .. } = &mut answer
-        && goes_on(service, table.0, result).await
+    if let Answer::Applied { result, .. } = &mut answer
+        && goes_on(service, table, result).await
     {
         *result = with_warning(result, GOES_ON.to_owned());
     }

@@ -12,7 +12,7 @@ pub(crate) struct Verdicts {
     pub(crate) silent: NodeSet,
     /// See [`cluster::detector::Detector::hung`].
     pub(crate) hung: NodeSet,
-    /// The peers that have sent no frame lately. Before cluster version 5, only that shows a frozen one.
+    /// The peers that have sent no frame lately.
     pub(crate) unresponsive: NodeSet,
 }
 

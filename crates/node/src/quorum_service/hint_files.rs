@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A larger hint gets a file, from cluster version 4.
+/// A larger hint gets a file.
 pub(super) const INLINE_BYTES_MAX: usize = 16 << 10;
 
 /// MessagePack never uses this byte, so no hint starts with it.

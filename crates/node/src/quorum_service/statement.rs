@@ -3,7 +3,7 @@
 use super::QuorumService;
 use cql_server::{Error, Form, NewTxn, QuorumOptions, Shortfall, WriteType};
 use protocol::message::{ListKeys, RangeRead};
-use protocol::{Blob, Epoch, Hlc, NodeSet, Range, TableId, Timestamp, Token, TxnKind};
+use protocol::{Blob, Epoch, Hlc, NodeSet, Timestamp, TxnKind};
 use quorum::mode_change::PageRequest;
 use quorum::statement::{self, Kind, Part, Statement, Submit, Writing};
 use quorum::{Consistency, Failure, Outcome, Page, RangeRequest, Run, Submission};
@@ -146,32 +146,6 @@ impl QuorumService {
             Ok(Outcome::Failed(failure)) => Err(error_of(failure, Consistency::ALL.0, None)),
             _ => Err(Error::Stopping("the node is stopping".to_owned())),
         }
-    }
-
-    /// Fails unless a quorum table is empty on every replica. If it is, they refuse writes to it for a while. Only cluster
-    /// version 2 changes a table's mode like this.
-    pub(crate) async fn fence_if_empty(&self, (table, group): (TableId, u8)) -> Result<(), Error> {
-        let list = ListKeys {
-            range: Range { group, start: None, end: Token(i64::MAX) },
-            table,
-            after: None,
-            most: 1,
-            index: None,
-        };
-        // The first round spares a table that is in use from the fence.
-        for submission in [Submission::List(list.clone(), Consistency::ALL), Submission::Fence(list)] {
-            let (sender, receiver) = oneshot::channel();
-            self.submit(submission, |outcome| drop(sender.send(outcome)));
-            let outcome = receiver.await.unwrap_or(Outcome::Failed(Failure::Overloaded));
-            if !listed(outcome, Consistency::ALL.0)?.parts.is_empty() {
-                return Err(Error::Invalid(
-                    "the table has rows or tombstones, and converting those requires cluster version 3; finish the \
-                     upgrade of all nodes, or TRUNCATE the table first"
-                        .to_owned(),
-                ));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -165,7 +165,7 @@ impl NodeBase {
 }
 
 impl Services for NodeServices {
-    fn alter_mode(&self, table: (TableId, u8), txn: NewTxn) -> Boxed<'static, Option<(Answer, Option<Box<TxnTrace>>)>> {
+    fn alter_mode(&self, table: TableId, txn: NewTxn) -> Boxed<'static, Option<(Answer, Option<Box<TxnTrace>>)>> {
         let changes = Rc::clone(&self.mode_changes);
         Box::pin(async move { alter_mode(&changes, table, txn).await })
     }

@@ -1,7 +1,7 @@
 //! Enforces `[limits] row_max`. A coordinator refuses to add to a row that is larger on any replica.
 //!
-//! A replica must store whatever was decided or acknowledged elsewhere, so it cannot refuse itself. From cluster version 4
-//! it tells its peers instead. The writes that are in flight by then still add to the row.
+//! A replica must store whatever was decided or acknowledged elsewhere, so it cannot refuse itself. It tells its peers
+//! instead. The writes that are in flight by then still add to the row.
 //!
 //! ```text
 //! notice     0xdf 3 | (table u32 | token i64 | hash of the row u128 | flag)*     replaces the last one

@@ -39,7 +39,7 @@ fn name_of(register: Register) -> &'static str {
     }
 }
 
-/// The directory `metadata`. It exists from cluster version 2 on.
+/// The directory `metadata`.
 #[derive(Clone)]
 pub(crate) struct Files {
     dir: PathBuf,

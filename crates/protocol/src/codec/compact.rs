@@ -418,7 +418,7 @@ field!(ReadOk, |reply, to| if reply.moved_to.is_some() { None } else { terse::pu
     terse::take_values(from).map(|data| Self { data, moved_to: None })
 });
 
-// One byte has the bits for both options, so a reply without a watermark has the bytes of cluster version 2.
+// One byte has the bits for both options.
 field!(
     EphemeralReadDeps,
     |reply, to| {

@@ -24,8 +24,7 @@ pub struct EphemeralReadDeps {
     pub deps: Deps,
     /// The reader's data, read after all of `deps` were applied there.
     pub data: Option<Vec<(Key, Bytes)>>,
-    /// The replica's GC watermark when it listed `deps`, which may omit the writes below it. Peers receive it from
-    /// cluster version 3 on.
+    /// The replica's GC watermark when it listed `deps`, which may omit the writes below it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gc_before: Option<Hlc>,
 }

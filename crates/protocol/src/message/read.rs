@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct ReadOk {
     /// One entry per key of the slice, sorted.
     pub data: Vec<(Key, Bytes)>,
-    /// The time of an ephemeral read that a write has overtaken, in place of its id's. Peers receive it from cluster
-    /// version 4 on.
+    /// The time of an ephemeral read that a write has overtaken, in place of its id's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<Hlc>,
 }

@@ -1,7 +1,7 @@
 //! Paging of `Recount` replies.
 //!
 //! A replica lists one period of one shard in key order. If the request's scope holds a key, the list starts after that
-//! key. A node that supports only cluster version 1 ignores the key and repeats the first page.
+//! key.
 
 use super::Recounted;
 use crate::{Key, Size, invariant};

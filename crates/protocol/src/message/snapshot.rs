@@ -63,7 +63,7 @@ pub enum SnapshotStep {
     Release,
     /// End the snapshot with this number, whatever its secret. With a role, only if that role has opened it.
     Cancel(Option<String>),
-    /// [`Self::Pin`] from cluster version 6 on.
+    /// [`Self::Pin`] for a request that its client may repeat.
     PinFor(SnapshotTerms, SnapshotOrigin),
     /// The client has come back with the snapshot's token, in a request with this timestamp.
     Resume(Option<i64>),

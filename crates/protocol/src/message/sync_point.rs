@@ -18,8 +18,7 @@ pub const PERIOD: Micros = Micros::from_secs(1);
 /// Asks a replica to reject new transactions with an id below `bound`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Close {
-    /// The shards, all with the same replicas. Without any, the reply has a time above all ids that the node has
-    /// issued; a build below cluster version 3 answers with its clock.
+    /// The shards, all with the same replicas. Without any, the reply has a time above all ids that the node has issued.
     pub ranges: Vec<Range>,
     /// The lowest clock reading that new ids may have.
     pub bound: Hlc,

@@ -86,7 +86,7 @@ pub struct MissingWrite {
     /// The write, in the form that it has for a quorum table.
     pub entries: Vec<Entry>,
     id: [u8; 16],
-    /// The fields of [`by_timestamp::Replay`]. Absent if the batch was logged below cluster version 4.
+    /// The fields of [`by_timestamp::Replay`]. A stored batch may lack them.
     replay: Option<(Timestamp, i64, bool)>,
 }
 

@@ -80,7 +80,7 @@ pub(crate) fn name_of(key: &Key) -> u128 {
 pub(super) struct Logged {
     pub(super) record: Write,
     pub(super) writes: Writes,
-    /// Absent if it was logged below cluster version 4.
+    /// A stored batch may lack them.
     pub(super) terms: Option<Terms>,
 }
 

@@ -196,9 +196,8 @@ impl Coordinator {
             Submission::ReadWithin(key, query, level, bytes) => {
                 self.read_for(context, ticket, (key, query), level, bytes)
             }
-            Submission::List(list, consistency) => self.list(context, ticket, list, consistency, None, false),
+            Submission::List(list, consistency) => self.list(context, ticket, list, consistency, None),
             Submission::ReadRange(request) => self.read_range(context, ticket, *request),
-            Submission::Fence(list) => self.list(context, ticket, list, Consistency::ALL, None, true),
             Submission::Relay { .. } => Err(Failure::Invalid("a relayed request has no consistency level")),
             Submission::Pages(replicas, request) => {
                 self.pages.collect(context, ticket, replicas, request);
@@ -277,7 +276,6 @@ impl Coordinator {
         list: ListKeys,
         level: Consistency,
         then: Option<Box<RangeRequest>>,
-        is_fence: bool,
     ) -> Result<(), Failure> {
         let mut shards = Vec::new();
         // The shard of the metadata may have more replicas than the others of its group.
@@ -287,7 +285,10 @@ impl Coordinator {
             }
         }
         let id = self.begin(context);
-        context.send(shards.iter().flat_map(|(nodes, _)| nodes.iter()).collect(), Message::List { id, list, is_fence });
+        context.send(
+            shards.iter().flat_map(|(nodes, _)| nodes.iter()).collect(),
+            Message::List { id, list, is_fence: false },
+        );
         let keys = KeysListed { keys: Vec::new(), is_all: true };
         self.advance_list(context, id, Listing { ticket, shards, answered: NodeSet::new(), keys, then });
         Ok(())

@@ -62,8 +62,6 @@ pub enum Submission {
     List(ListKeys, Consistency),
     /// Reads a range of a quorum table. The outcome may be a mere listing.
     ReadRange(Box<RangeRequest>),
-    /// Like `List` on all replicas, which then refuse writes to the table for 15 s. Only for cluster version 2.
-    Fence(ListKeys),
     /// An encoded [`quorum_protocol::message::Request`].
     Relay {
         /// The bytes from the client.

@@ -330,7 +330,7 @@ impl Node {
             Message::ReadWithin { id, read, form, limit } => replica.read(context, (from, id), read, form, Some(limit)),
             Message::Withheld { id, bytes } => coordinator.on_withheld(context, (from, id), bytes),
             Message::SharedRead { id, read, form } => self.shared.read(context, (from, id), read, form),
-            Message::List { id, list, is_fence } => replica.list(context, (from, id), list, is_fence),
+            Message::List { id, list, .. } => replica.list(context, (from, id), list),
             Message::ReadRange { id, read } => replica.read_range(context, (from, id), read),
             Message::RangeRead { id, found } => coordinator.on_range_read(context, (from, id), found),
             Message::Compare { id, interval, leaves, ranges } => {

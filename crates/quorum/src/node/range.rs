@@ -127,7 +127,7 @@ impl Coordinator {
         request: RangeRequest,
     ) -> Result<(), Failure> {
         if request.list.index.is_some() {
-            return self.list(context, ticket, request.list.clone(), request.level, Some(Box::new(request)), false);
+            return self.list(context, ticket, request.list.clone(), request.level, Some(Box::new(request)));
         }
         self.begin_range(context, ticket, request, KeysListed { keys: Vec::new(), is_all: true })
     }
@@ -155,7 +155,7 @@ impl Coordinator {
         KeysListed { keys, is_all }: KeysListed,
     ) -> Result<(), Failure> {
         let Some(mut shares) = self.shares(context, &request)? else {
-            return self.list(context, ticket, request.list, request.level, None, false);
+            return self.list(context, ticket, request.list, request.level, None);
         };
         if !keys.is_empty() {
             shares.retain(|share| keys.iter().any(|key| share.range.contains(key.routing)));
@@ -245,7 +245,7 @@ impl Coordinator {
     }
 
     fn list_instead(&mut self, context: &mut Context, RangeReading { ticket, request, .. }: RangeReading) {
-        if let Err(failure) = self.list(context, ticket, request.list, request.level, None, false) {
+        if let Err(failure) = self.list(context, ticket, request.list, request.level, None) {
             fail(context, ticket, failure);
         }
     }

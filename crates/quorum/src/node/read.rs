@@ -465,7 +465,7 @@ fn screen(context: &mut Context, reading: &Reading, query: &Query, answers: &[(N
     for (node, name) in
         screened.forged.iter().filter(|(node, _)| *node != context.config.id).cloned().collect::<Vec<_>>()
     {
-        // In Full-Sym mode a correct replica may hold a wrong signature that release 0.2.0 has stored.
+        // In Full-Sym mode a correct replica may hold a wrong signature in files from before replicas verified them.
         if judge.rules.options.mode == Mode::FullSym {
             context.to_challenge.push((node, reading.interval(Some(&name))));
         } else {

@@ -2,7 +2,7 @@
 //!
 //! 1. The node learns which tables it may have lost. Those are in the first schema that a quorum confirms, or in the
 //!    first policy that all but f members know nothing newer than. A later table has had no write before this start, so
-//!    a node of a new cluster has nothing to refill. Neither has one of a cluster at version 1.
+//!    a node of a new cluster has nothing to refill.
 //! 2. It waits for two timeouts on its monotonic clock. A coordinator may hold an acknowledgement from before the loss
 //!    for a write that has yet to reach the other replicas, but it counts none after its deadline. The second timeout
 //!    covers the write-back of a read.

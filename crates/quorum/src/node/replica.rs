@@ -33,9 +33,6 @@ const FORGERY_COST: Micros = Micros::from_millis(100);
 
 const FORGED: &str = "sent a write with a valid MAC and a wrong signature";
 
-/// Longer than the deadline of the DDL statement with which cluster version 2 changes the mode of an empty table.
-const FENCE: Micros = Micros::from_secs(15);
-
 /// The client that a statement is for, and the digest of its request.
 #[derive(Clone, Copy, Debug)]
 struct Audience {
@@ -86,8 +83,6 @@ pub(super) struct Replica {
     /// The responses that the host is signing.
     signing: usize,
     budgets: Budgets<Culprit>,
-    /// Until when writes to a table are refused, at cluster version 2.
-    pub(super) kept_empty: BTreeMap<TableId, Micros>,
     pub(super) pages: PageServer,
 }
 
@@ -101,9 +96,6 @@ impl Replica {
             // A read repair would otherwise spread one replica's damaged row to the others.
             false if write.entries.iter().any(is_damaged) => Err(Status::Invalid),
             false if write.key.table == batch_log::TABLE => batch_log::admit(context, &write).map(|()| None),
-            false if self.kept_empty.get(&write.key.table).is_some_and(|until| context.now.mono < *until) => {
-                Err(Status::Busy)
-            }
             false => check_plain(context, &write.key, true).map(|()| None),
         };
         let Write { key, entries, .. } = write;
@@ -158,14 +150,9 @@ impl Replica {
         self.begin(context, pending, checked, |ticket| Effect::Read(ticket, read.key, read.query));
     }
 
-    pub(super) fn list(&mut self, context: &mut Context, origin: Origin, list: ListKeys, is_fence: bool) {
+    pub(super) fn list(&mut self, context: &mut Context, origin: Origin, list: ListKeys) {
         if !context.serves_plain(list.table) || context.refuses_reads(list.table) || context.fences_off(&list) {
             return;
-        }
-        if is_fence && context.tables.contains_key(&list.table) {
-            self.kept_empty.retain(|_, until| context.now.mono < *until);
-            self.kept_empty.insert(list.table, context.now.mono + FENCE);
-            context.has_new_view = true;
         }
         let pending = Pending::new(origin, list.table);
         self.begin(context, pending, Ok(()), |ticket| Effect::List(ticket, list));

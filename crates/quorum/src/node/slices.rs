@@ -13,10 +13,9 @@ use super::refill::Refills;
 use super::shared_replica::Member;
 use super::{Effect, Evidence, Input, Node, Submission, batch_log};
 use cql_txn::Storage;
-use protocol::{Bytes, Key, Micros, NodeId, TableId, Token, invariant};
+use protocol::{Bytes, Key, NodeId, Token, invariant};
 use quorum_protocol::hardened::{Mutant, Policy};
 use quorum_protocol::message::{Digest, Interval, Message, Request, SharedRead};
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -53,7 +52,6 @@ pub(super) struct View {
     policy: Option<Arc<Policy>>,
     handover: Handover,
     refills: Refills,
-    kept_empty: BTreeMap<TableId, Micros>,
     fences: Fences,
     floor: Floor,
 }
@@ -169,7 +167,6 @@ impl Node {
             policy: context.policy.clone(),
             handover: context.handover.clone(),
             refills: context.refills.clone(),
-            kept_empty: self.replica.kept_empty.clone(),
             fences: context.fences.clone(),
             floor: context.floor,
         });
@@ -200,7 +197,7 @@ impl Node {
     }
 
     pub(super) fn on_internal(&mut self, Internal(content): Internal) {
-        let Self { context, coordinator, replica, repair, .. } = self;
+        let Self { context, coordinator, repair, .. } = self;
         match content {
             Content::View(view) => {
                 let epoch = view.policy.as_ref().map_or(0, |policy| policy.epoch());
@@ -215,7 +212,6 @@ impl Node {
                 context.follow_own_keys();
                 context.handover.clone_from(&view.handover);
                 context.refills.clone_from(&view.refills);
-                replica.kept_empty.clone_from(&view.kept_empty);
                 context.add_fences(&view.fences);
                 context.floor = view.floor;
             }
@@ -248,7 +244,7 @@ mod tests {
                 assert_eq!(Some(first.0), next);
                 next = last.0.checked_add(1);
                 for token in [first, last] {
-                    assert_eq!(slices.of_key(&Key::with_token(1, token, TableId(1), &[])), slice);
+                    assert_eq!(slices.of_key(&Key::with_token(1, token, protocol::TableId(1), &[])), slice);
                 }
                 let id = slices.next_id(slice, 1000);
                 assert!(id > 1000 && slices.of_id(id) == slice && slices.next_id(slice, id) > id);

@@ -13,8 +13,7 @@
 //! proof      steps u8 | (sibling is left u8 | sibling 32)* | signature               a Merkle path to a signed root
 //! ```
 //!
-//! A cleared column has a tombstone just below the timestamp, so that one write replaces a collection. Forms 2 and 3 need
-//! cluster version 3. To release 0.2.0, an answer that has one is malformed.
+//! A cleared column has a tombstone just below the timestamp, so that one write replaces a collection.
 //!
 //! The header of a partition holds the deletions that are the newest for some row. Deletions are never purged, so a lying
 //! replica cannot bring deleted data back.

@@ -1,5 +1,4 @@
-//! The request of `accordd keys` on the client port. It needs cluster version 5, and no login: the administrator has
-//! signed each record in it.
+//! The request of `accordd keys` on the client port. It needs no login: the administrator has signed each record in it.
 //!
 //! ```text
 //! request   PREFIX | nonce 16 | identity records

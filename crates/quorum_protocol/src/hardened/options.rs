@@ -58,7 +58,7 @@ pub struct Options {
     pub scheme: Scheme,
     /// `max_future_skew_ms`: how far a timestamp may be ahead of a replica's clock.
     pub skew_ms: u32,
-    /// `serial`. The policy has it in the table's definition, where clients of release 0.2.0 ignore it.
+    /// `serial`. The policy has it in the table's definition.
     #[serde(skip)]
     pub is_serial: bool,
 }

@@ -33,7 +33,7 @@ pub struct Listed {
     pub before: NodeSet,
 }
 
-/// The part of a policy that needs cluster version 6.
+/// Where the rows of the hardened tables are, if the ring does not tell.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Placement {
     /// Empty if all members have the same site and no group is listed.

@@ -4,7 +4,7 @@
 //! signed policy   signature 64 | "AHC1.policy" 1 | MessagePack body | MessagePack placement, unless it is empty
 //! ```
 //!
-//! The signature covers all that follows it. Releases up to 0.5.0 ignore the placement.
+//! The signature covers all that follows it.
 
 use super::placement::{Placement, Ring, Sites};
 use super::{Options, PolicySchema};
@@ -25,17 +25,17 @@ pub const POLICY_MAX: usize = 4 << 20;
 /// The client id under which the administrator countersigns the writes of revoked clients. Other ids start at 1.
 pub const CUSTODIAN: u32 = 0;
 
-/// A frozen grant is signed as a second, empty grant whose client id has this bit. Clients of release 0.2.0 can read that,
-/// and are safe without understanding it, because replicas refuse their write-backs of frozen writes.
+/// A frozen grant is signed as a second, empty grant whose client id has this bit. A client that ignores it is safe,
+/// because replicas refuse its write-backs of frozen writes.
 const FROZEN_BIT: u32 = 1 << 31;
 
-/// The rules of a table with non-frozen collections or user types are signed under its id without this bit, which the id of
-/// every hardened table has. Clients of release 0.2.0 would sign an element as the whole column. They find no rules, and so
-/// refuse to read or write the table.
+/// The rules of a table with non-frozen collections or user types are signed under its id without this bit, which the id
+/// of every hardened table has. A client that would sign an element as the whole column finds no rules, and so refuses to
+/// read or write the table.
 const HARDENED_BIT: u32 = 1 << 31;
 
-/// The version of a table in a listed group is signed with this bit. Clients up to release 0.5.0 would ask the replicas on
-/// the ring. They take the bit for a part of the version, so no correct node serves them.
+/// The version of a table in a listed group is signed with this bit. A client that ignores the lists would ask the
+/// replicas on the ring. It takes the bit for a part of the version, so no correct node serves it.
 const LISTED_BIT: u64 = 1 << 63;
 
 /// How long a revocation by time may take to reach the replicas.
@@ -188,7 +188,7 @@ pub struct Body {
     /// The change of members that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving: Option<Moving>,
-    /// The part of the policy that needs cluster version 6. It is signed after the other fields.
+    /// The sites and the listed groups. They are signed after the other fields.
     #[serde(skip)]
     pub placement: Placement,
 }
@@ -259,7 +259,7 @@ impl Body {
         }
     }
 
-    /// Hides the rules of the tables that need cluster version 3, before the body is encoded.
+    /// Hides the rules of the tables with non-frozen collections or user types, before the body is encoded.
     pub fn hide_rules(&mut self, schema: &Schema) {
         for table in columns_with_elements(schema).into_keys() {
             let rules = self.tables.remove(&table).expect("every table has rules");
@@ -444,7 +444,7 @@ impl Policy {
         frozen.into_iter().filter_map(|id| Some(&*self.body.clients.get(id)?.name))
     }
 
-    /// Whether it has a part that may be signed only once cluster version 3 is active.
+    /// Whether it has a part that may be signed only once the members have attested that they know it.
     pub fn needs_version_3(&self) -> bool {
         self.body.clients.contains_key(&CUSTODIAN)
             || !self.body.placement.is_empty()

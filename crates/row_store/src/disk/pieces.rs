@@ -1,4 +1,4 @@
-//! Stores a large value in pieces under keys of their own, from cluster version 4.
+//! Stores a large value in pieces under keys of their own.
 //!
 //! lsm-tree keeps a value in one block, and a merge or a scan holds a block of every run. Whole values would therefore
 //! take their size in memory for each run and thread.

@@ -36,7 +36,7 @@ pub(crate) struct Extremes {
 /// What the state machines learn from the failure detector.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) enum Detection {
-    /// Nothing, as before cluster version 5.
+    /// Nothing.
     #[default]
     Off,
     /// Its verdicts.

@@ -59,7 +59,7 @@ pub(super) struct Changes {
     pub(super) network: Network,
     /// A node that has caught up compares itself with its peers in one of this many rounds of sync points.
     pub(super) survey_rounds: u64,
-    /// When each node learns that cluster version 4 is active, and from then on keeps its rows if it is fenced.
+    /// When each node learns that the latest cluster version is active.
     pub(super) upgraded_at: Vec<u64>,
     /// While set, no agent learns which shards a rebuild has started empty.
     pub(super) hides_losses: bool,
@@ -71,7 +71,7 @@ pub(super) struct Changes {
     epochs: BTreeMap<Epoch, Arc<Cluster>>,
     /// The newest schema that a statement on `side` was answered with, if its node still had that version then.
     acknowledged: Option<Arc<Schema>>,
-    /// The newest version of the schema that a node has acknowledged at cluster version 6.
+    /// The newest version of the schema that a node has acknowledged under a lease.
     pub(super) leased_version: u64,
     /// The nodes that are kept away until further notice, from all others or from those whose features are checked.
     pub(super) lost_region: NodeSet,
@@ -114,7 +114,8 @@ impl Changes {
     }
 }
 
-/// The runs without regions or bundles of cluster version 4 stay below that version. A fifth of the others reach it during the faults.
+/// The runs without regions or bundles that can be split stay below the latest version. A fifth of the others reach it
+/// during the faults.
 fn draw_upgrades(rng: &mut Rng, options: &Options) -> Vec<u64> {
     let nodes = options.node_ids().into_iter();
     let has_regions = options.has_regions || options.features.has(Feature::Regions);
@@ -134,7 +135,7 @@ impl World<'_> {
         NodeId(1 + self.changes.rng.index(self.nodes.len()) as u32)
     }
 
-    /// Whether `node` knows that cluster version 4 is active.
+    /// Whether `node` knows that the latest cluster version is active.
     pub(super) fn is_upgraded(&self, node: NodeId) -> bool {
         self.founding().is_upgraded && self.time >= self.changes.upgraded_at[node.0 as usize - 1]
     }

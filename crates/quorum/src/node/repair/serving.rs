@@ -75,7 +75,7 @@ impl Repair {
                 } else {
                     entries = page.differing(&served.leaves);
                 }
-                // Release 0.2.0 stored the writes of Full-Sym tables without verifying their signatures.
+                // Stored writes of Full-Sym tables may have signatures that no replica has verified.
                 let is_unverified = |policy: &Arc<Policy>| {
                     let rules = entries.first().and_then(|(at, _)| policy.rules(at.key.table));
                     rules.is_some_and(|rules| rules.options.mode == Mode::FullSym)

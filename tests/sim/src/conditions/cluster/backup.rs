@@ -81,7 +81,7 @@ impl Restored {
 }
 
 impl Cluster {
-    /// Moves to cluster version 4, and adds the transactional table `lists`.
+    /// Adds the transactional table `lists`.
     pub fn prepare_backup(&mut self, is_continuous: bool) {
         let text = format!("CREATE TABLE q.lists {COLUMNS} WITH transactional_mode = 'full' AND keep_deletions = true");
         let mut schema = after_ddl(&self.schema, &text);

@@ -219,7 +219,7 @@ fn capture_an_empty_successor(world: &mut World<'_>) {
 fn a_cluster_that_has_lost_all_disks_does_not_continue_the_backup() {
     let script: Script = |world| {
         capture_an_empty_successor(world);
-        // Releases up to 0.4.0 stored no owner.
+        // A stored backup may have no owner.
         assert!(world.capture().store.files.0.remove(Owner::FILE).is_some());
         if world.ghost.violation.is_none() {
             capture_an_empty_successor(world);
@@ -268,7 +268,7 @@ fn the_full_backup_of_a_capture_has_every_write_below_its_point() {
     assert_detects(script, Mutant::PointLeftOpen, "and the history has");
 }
 
-/// The full backups of release 0.3.0 are those of the mutant.
+/// A stored full backup may be one that the mutant takes.
 #[test]
 fn the_changes_before_an_open_point_supply_the_write_that_its_full_backup_lacks() {
     let script: Script = |world| {

@@ -66,8 +66,8 @@ struct Client {
     /// The number of the event at which it began.
     began: u64,
     at: Option<Hlc>,
-    /// Whether its requests are those of cluster version 6.
-    is_of_version_6: bool,
+    /// Whether its requests have an origin.
+    has_origin: bool,
     /// `None` unless the client chooses its own requests.
     reads_left: Option<u64>,
     first: Option<Request>,
@@ -178,11 +178,11 @@ impl World<'_> {
                 if let Some(node) = self.snapshot_node() {
                     let rng = &mut self.consumer.snapshots.rng;
                     let role = ROLES[rng.index(ROLES.len())];
-                    let is_of_version_6 = rng.percent(80);
+                    let has_origin = rng.percent(80);
                     let (index, request) = if self.consumer.snapshots.started % STATEMENT_EVERY == 1 {
                         self.draft_statement_snapshot()
                     } else {
-                        self.draft_snapshot(Some(role), is_of_version_6)
+                        self.draft_snapshot(Some(role), has_origin)
                     };
                     let snapshots = &mut self.consumer.snapshots;
                     snapshots.started += 1;
@@ -237,12 +237,12 @@ impl World<'_> {
     }
 
     /// Adds a client. Returns its index and its first request.
-    fn draft_snapshot(&mut self, role: Option<&str>, is_of_version_6: bool) -> (usize, Request) {
-        let index = self.add_snapshot_client(None, is_of_version_6);
+    fn draft_snapshot(&mut self, role: Option<&str>, has_origin: bool) -> (usize, Request) {
+        let index = self.add_snapshot_client(None, has_origin);
         let idle_max = if self.options.txn_count == 0 { 30_000 } else { self.options.fault_end.max(1000) } * TICK;
         let terms = SnapshotTerms { role: role.map(str::to_owned), count_max: 6, idle_max, age_max: 2 * idle_max };
         let digest = protocol::murmur3(role.unwrap_or_default().as_bytes()) as u64;
-        let origin = is_of_version_6.then(|| SnapshotOrigin { role_id: None, digest, sent: self.client_timestamp() });
+        let origin = has_origin.then(|| SnapshotOrigin { role_id: None, digest, sent: self.client_timestamp() });
         let id = self.consumer.snapshots.clients[index].id;
         (index, Request::Open(id, terms, origin, BTreeSet::from([self.options.group()])))
     }
@@ -252,7 +252,7 @@ impl World<'_> {
     }
 
     /// Adds a client of a new snapshot, or of that of the client with the index `original`. Returns its index.
-    fn add_snapshot_client(&mut self, original: Option<usize>, is_of_version_6: bool) -> usize {
+    fn add_snapshot_client(&mut self, original: Option<usize>, has_origin: bool) -> usize {
         let clients = &mut self.consumer.snapshots.clients;
         let index = clients.len();
         let original = original.map(|original| &clients[original]);
@@ -260,7 +260,7 @@ impl World<'_> {
             id: original.map_or(SnapshotId { number: index as u64, secret: 1 }, |original| original.id),
             began: original.map_or(self.events, |original| original.began),
             at: original.and_then(|original| original.at),
-            is_of_version_6,
+            has_origin,
             reads_left: None,
             first: None,
             running: None,
@@ -274,9 +274,9 @@ impl World<'_> {
 
     /// Makes a request beside those of the client with this index. Returns the index of the client that awaits it.
     fn request_beside(&mut self, index: usize, node: NodeId, mut request: Request) -> usize {
-        let is_of_version_6 = self.consumer.snapshots.clients[index].is_of_version_6;
+        let has_origin = self.consumer.snapshots.clients[index].has_origin;
         let is_first = matches!(request, Request::Open(..) | Request::OpenTable(..));
-        let other = self.add_snapshot_client((!is_first).then_some(index), is_of_version_6);
+        let other = self.add_snapshot_client((!is_first).then_some(index), has_origin);
         // The client port draws an id for each copy of a first request.
         if let Request::Open(id, ..) | Request::OpenTable(id, ..) = &mut request {
             id.number = other as u64;
@@ -322,7 +322,7 @@ impl World<'_> {
         let client = &mut clients[index];
         client.reads_left = client.reads_left.and_then(|left| left.checked_sub(1)).filter(|_| client.at.is_some());
         if client.reads_left.is_none() {
-            let is_paged = client.is_of_version_6 && client.at.is_some() && rng.percent(50);
+            let is_paged = client.has_origin && client.at.is_some() && rng.percent(50);
             let request = if is_paged { Request::Finish(client.id) } else { Request::Release(client.id) };
             // The others expire.
             if !client.id.is_moment() && rng.percent(80) {
@@ -348,7 +348,7 @@ impl World<'_> {
                 index: rng.percent(30).then_some(lookup),
             })
         };
-        if client.is_of_version_6 {
+        if client.has_origin {
             self.resume_snapshot(index, node);
         }
         self.read_snapshot_in(index, node, scope);

@@ -50,7 +50,7 @@ pub(super) struct ClaimHosts {
     processes: BTreeMap<NodeId, Process>,
     messages: BTreeMap<u64, (NodeId, Vec<u8>)>,
     message_count: u64,
-    /// As below cluster version 5.
+    /// Whether no transaction takes a claim.
     pub(super) is_off: bool,
 }
 

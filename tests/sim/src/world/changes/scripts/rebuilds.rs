@@ -34,7 +34,7 @@ fn a_committed_write_finishes_after_its_other_shard_has_lost_its_only_replica() 
         // The bug invalidates the write, or waits for the lost shard if the floor has passed the write by then.
         let is_caught = |why: String| why.contains("nvalidat") || why.contains("before the write");
         assert!(!cfg!(feature = "mutants") || script(Some(Mutant::LostShardInvalidates)).is_err_and(is_caught));
-        // A rebuild before cluster version 6 leaves no mark.
+        // Stored metadata may lack the mark.
         assert_eq!(script(Some(Mutant::LossUnmarked)), Ok(()));
     }
 }
