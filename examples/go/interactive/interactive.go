@@ -1,1 +1,0 @@
-../../../helpers/go/interactive/interactive.go

@@ -1,1 +1,0 @@
-../../../../../../helpers/java/src/main/java/accordd/Transaction.java

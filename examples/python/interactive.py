@@ -1,1 +1,0 @@
-../../helpers/python/src/accordd/interactive.py
