@@ -39,12 +39,12 @@ class Bank:
         self.ages: list[float] = []
         box.run("workload", "simplebank", "init", *self.options)
 
-    def capture(self) -> "Bank":
+    def capture(self) -> Bank:
         for table in self.nodes.cql("SELECT table_name FROM system_schema.tables WHERE keyspace_name = 'bank'"):
             self.nodes.cql(f"ALTER TABLE bank.{table} WITH cdc = true")
         return self
 
-    def consume(self) -> "Bank":
+    def consume(self) -> Bank:
         consumer = self.box.spawn("feed.log", "feed", "bank", "--from=now", *self.nodes.contacts())
         self.box.await_output(consumer, "feed.log", '"time"')
         self.has_consumer = True

@@ -273,7 +273,7 @@ async def receive(connection: Connection, count: int, ends: Counter[str]) -> Non
                 body.string()
             code = body.integer()
             ends[FAILURES.get(code, f"error {code:#06x}") if opcode == ERROR else "served"] += 1
-    except (ConnectionError, asyncio.IncompleteReadError):
+    except ConnectionError, asyncio.IncompleteReadError:
         ends["connections closed"] += 1
 
 

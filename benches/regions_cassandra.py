@@ -1,4 +1,4 @@
-"""Measures Cassandra 6 with one node in each region, over the delays of `benches.regions`. Needs Java 17 and Maven.
+"""Measures Cassandra 6 with one node in each region, over the delays of `benches.regions`. Needs Maven and micromamba.
 
 Run it from the repository's root: python3 -m benches.regions_cassandra --help
 """

@@ -63,7 +63,7 @@ class Table:
         self.insert = f"INSERT INTO {name} (p, c, v) VALUES (?, ?, ?)"
 
     @classmethod
-    async def create(cls, cluster: Cluster, name: str) -> "Table":
+    async def create(cls, cluster: Cluster, name: str) -> Table:
         connection = await Connection.open(cluster.contact(1))
         await connection.query(KEYSPACE.replace("KEYSPACE", "KEYSPACE IF NOT EXISTS"))
         await connection.query(f"CREATE TABLE {name} (p int, c int, v blob, PRIMARY KEY (p, c))")

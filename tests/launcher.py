@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 from signal import SIGHUP, SIGKILL, SIGTERM, Signals
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[1]
 HOST = "127.0.0.1"
@@ -23,8 +23,6 @@ PORTS = range(30_000, 31_000, BLOCK)
 # By default, a node serves metrics this far above its client port.
 METRICS_OFFSET = 1000
 LOGINS = '[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "password"'
-
-T = TypeVar("T")
 
 
 def with_long_quorum_timeout(settings: str) -> str:
@@ -39,7 +37,7 @@ def with_long_quorum_timeout(settings: str) -> str:
     return f'{before}\n[quorum]\ntimeout = "8s"\n{after}'
 
 
-def wait_until(
+def wait_until[T](
     what: str, condition: Callable[[], T | None], timeout: float = TIMEOUT_S, pause: float | None = None
 ) -> T:
     """Polls `condition` until its result is true. An OSError, such as that of a closed port, counts as false.

@@ -28,7 +28,7 @@ jobs:
     # The tests install Debian packages as root. They also mount a tmpfs, create network namespaces and kill processes.
     # benches/guard.json has the instruction counts of this compiler.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --shm-size 10g
     steps:
       - uses: actions/checkout@v5
@@ -38,38 +38,33 @@ jobs:
           persist-credentials: false
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # Debian 12's Go and Node.js are too old.
+      # Debian 12's Python, Java, Maven, Go and Node.js are too old.
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run
-
-  oldest-rust:
-    if: github.event_name != 'schedule'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - name: Build with the rust-version of Cargo.toml
+      - name: Install Python and Maven
         run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal --no-self-update
-          cargo "+$version" build --workspace --locked
+          micromamba create --yes --quiet --prefix /opt/tools --channel conda-forge --no-deps maven
+          micromamba install --yes --quiet --prefix /opt/tools --channel conda-forge "python=$(cat .python-version)"
+          echo /opt/tools/bin >>"$GITHUB_PATH"
+      - run: .ci/run
 
   lints:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -104,7 +99,7 @@ jobs:
     timeout-minutes: 90
     # The programs need at most this image's glibc, 2.36.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # buildah creates namespaces.
       options: --privileged
     steps:
@@ -149,11 +144,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - name: Build the packages for Python, Java and Go
         run: helpers/build assets
       - uses: actions/upload-artifact@v4
@@ -191,7 +186,7 @@ jobs:
 
   # The only job that may write. It runs none of the repository's code.
   publish:
-    needs: [test, oldest-rust, lints, dependencies, demo, helpers]
+    needs: [test, lints, dependencies, demo, helpers]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -1,6 +1,6 @@
 """Runs SimpleBank in turns on accordd, Apache Cassandra and PostgreSQL, checks the balances, and writes a table and a
-plot. It starts all servers on this machine, and needs Linux and PostgreSQL 15 or later, and for Cassandra Java 17 and
-Maven. With --tpcc, it runs TPC-C on accordd and PostgreSQL instead, and writes only tables.
+plot. It starts all servers on this machine, and needs Linux and PostgreSQL 15 or later, and for Cassandra Maven and
+micromamba. With --tpcc, it runs TPC-C on accordd and PostgreSQL instead, and writes only tables.
 """
 
 import argparse

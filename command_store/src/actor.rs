@@ -349,7 +349,7 @@ impl<L: Log> Runner<L> {
 
     fn flush(&mut self) {
         if !self.free.is_empty() {
-            (self.callbacks.replies)(self.free.drain(..).collect());
+            (self.callbacks.replies)(self.free.split_off(0));
         }
         if !self.progress_checks.is_empty() {
             (self.callbacks.progress_checks)(std::mem::take(&mut self.progress_checks));
@@ -431,7 +431,7 @@ struct LoadAnswer {
 /// Adds the size of `command` to `loaded_bytes`, unless those are at their limit.
 fn count_loaded(loaded_bytes: &AtomicUsize, command: Command) -> Option<(Command, usize)> {
     let bytes = command.txn().map_or(0, |txn| txn.body.bytes.len()) + command.outcome().map_or(0, |of| of.len_bytes());
-    loaded_bytes.fetch_update(Relaxed, Relaxed, |held| (held < LOADED_BYTES_MAX).then_some(held + bytes)).ok()?;
+    loaded_bytes.try_update(Relaxed, Relaxed, |held| (held < LOADED_BYTES_MAX).then_some(held + bytes)).ok()?;
     Some((command, bytes))
 }
 

@@ -63,7 +63,7 @@ impl FanIn {
     ) {
         let is_for_all = request.verb.is_about_shards()
             || (matches!(request.verb, Verb::CheckStatus(_)) && request.scope.is_nowhere());
-        let stores: SmallVec<[StoreId; 4]> = if is_for_all {
+        let stores: SmallVec<StoreId, 4> = if is_for_all {
             self.all()
         } else {
             self.slices.stores_of(request.scope.keys().iter().filter(|key| owns(key)))
@@ -81,7 +81,7 @@ impl FanIn {
         }
     }
 
-    fn all(&self) -> SmallVec<[StoreId; 4]> {
+    fn all(&self) -> SmallVec<StoreId, 4> {
         (0..self.slices.count()).map(StoreId).collect()
     }
 

@@ -48,8 +48,8 @@ impl Slices {
     }
 
     /// The stores that own any of `keys`, ascending.
-    pub fn stores_of<'k>(&self, keys: impl IntoIterator<Item = &'k Key>) -> SmallVec<[StoreId; 4]> {
-        let mut stores: SmallVec<[StoreId; 4]> = keys.into_iter().map(|key| self.store_of(key.routing)).collect();
+    pub fn stores_of<'k>(&self, keys: impl IntoIterator<Item = &'k Key>) -> SmallVec<StoreId, 4> {
+        let mut stores: SmallVec<StoreId, 4> = keys.into_iter().map(|key| self.store_of(key.routing)).collect();
         stores.sort_unstable();
         stores.dedup();
         stores

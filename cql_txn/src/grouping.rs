@@ -28,7 +28,7 @@ use smallvec::SmallVec;
 const GROUPS_BYTES_MAX: usize = 128 << 10;
 
 /// The values of one row that a plan returns.
-pub(crate) type Values<'v> = SmallVec<[Option<&'v [u8]>; 8]>;
+pub(crate) type Values<'v> = SmallVec<Option<&'v [u8]>, 8>;
 
 /// How the rows that a plan returns form groups. It names their values by position.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

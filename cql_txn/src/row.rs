@@ -104,10 +104,10 @@ fn hlc_of(version: &Version) -> u64 {
 }
 
 /// The entry name of the row with this clustering key.
-pub(crate) fn name_of(clustering: &[u8]) -> SmallVec<[u8; 64]> {
+pub(crate) fn name_of(clustering: &[u8]) -> SmallVec<u8, 64> {
     let mut name = SmallVec::with_capacity(1 + clustering.len());
     name.push(ROW);
-    name.extend_from_slice(clustering);
+    name.extend_from_slice_copy(clustering);
     name
 }
 

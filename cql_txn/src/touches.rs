@@ -29,7 +29,7 @@ impl Bound {
         if steps.conditions.is_empty() && steps.logic.is_none() && steps.writes.iter().all(is_given) {
             stamp.flags |= Stamp::UNCONDITIONAL;
         }
-        let mut writes: smallvec::SmallVec<[&PlanWrite<'_>; 4]> = steps.writes.iter().collect();
+        let mut writes: smallvec::SmallVec<&PlanWrite<'_>, 4> = steps.writes.iter().collect();
         writes.sort_by_key(|write| write.key);
         let mut encoded = Vec::with_capacity(32);
         for same_key in writes.chunk_by(|one, next| one.key == next.key) {

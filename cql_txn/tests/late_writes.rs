@@ -292,7 +292,7 @@ fn version_1_writes_what_it_always_has() {
             for (timestamp, is_replay) in [(5, false), (5, true), (FUTURE, true)] {
                 let mut world = world(&history);
                 let Logged { key, entries, .. } = log(&world, text, timestamp, true);
-                let default_timestamp = Some(timestamp).filter(|_| !is_replay);
+                let default_timestamp = (!is_replay).then_some(timestamp);
                 let body =
                     by_timestamp::late_write(world.schema().table("bank", "t").unwrap(), &entries, default_timestamp);
                 assert!(is_applied(&mut world, &(vec![key], body)));

@@ -31,7 +31,7 @@ def execute_once(session: Session, statement: BoundStatement, request_id: uuid.U
         try:
             session.execute(statement, custom_payload={"accord.request_id": request_id.bytes}, timeout=15)
             return
-        except (NoHostAvailable, OperationTimedOut, RequestExecutionException):
+        except NoHostAvailable, OperationTimedOut, RequestExecutionException:
             if attempt == ATTEMPTS:
                 raise
             time.sleep(attempt)

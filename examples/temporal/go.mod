@@ -1,6 +1,6 @@
 module example/temporal
 
-go 1.25.0
+go 1.27
 
 require (
 	go.temporal.io/api v1.53.0

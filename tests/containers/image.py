@@ -79,7 +79,7 @@ class Container:
     def run(self, *args: str) -> subprocess.CompletedProcess[str]:
         return self.image.box.attempt(*self._arguments([*self.image.config["Entrypoint"], *args]), program="nsenter")
 
-    def start(self, args: Sequence[str] = ()) -> "Container":
+    def start(self, args: Sequence[str] = ()) -> Container:
         command = [*self.image.config["Entrypoint"], *(args or self.image.config["Cmd"])]
         self.process = self.image.box.spawn(self.log, *self._arguments(command), program="nsenter", append=True)
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")

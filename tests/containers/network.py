@@ -14,7 +14,6 @@ from functools import wraps
 from ipaddress import ip_address
 from itertools import count
 from socketserver import BaseRequestHandler, BaseServer, ThreadingTCPServer, UDPServer
-from typing import TypeVar
 
 from ..launcher import HOST, ROOT, Sandbox
 
@@ -23,14 +22,12 @@ GATEWAY = "192.0.2.1"
 IPV6_PREFIX = "2001:db8::"
 OUTER_NAMESPACE = "ACCORDD_OUTER_NAMESPACE"
 
-Case = TypeVar("Case", bound=unittest.TestCase)
-
 
 def is_isolated() -> bool:
     return os.environ.get(OUTER_NAMESPACE) not in (None, os.readlink("/proc/self/ns/net"))
 
 
-def isolated(test: Callable[[Case], None]) -> Callable[[Case], None]:
+def isolated[Case: unittest.TestCase](test: Callable[[Case], None]) -> Callable[[Case], None]:
     """Runs a test in a new process, which has a network and mounts of its own."""
 
     @wraps(test)

@@ -39,7 +39,7 @@ def expectation(step: Step, aspect: str) -> str:
     }
     fields = {key: value for key, value in fields.items() if value}
     if outcome.kind == "rows":
-        fields["rows"] = [list(map(cell, row, outcome.columns)) for row in outcome.rows]
+        fields["rows"] = [list(map(cell, row, outcome.columns, strict=True)) for row in outcome.rows]
     elif outcome.succeeded:
         fields[outcome.kind] = True
     else:

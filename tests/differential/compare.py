@@ -78,7 +78,7 @@ class Step:
     # If the outcomes of a read differ: Cassandra's outcome without paging and indexes.
     plain: Outcome | None = None
     # If they differ in their kind or their number of rows: the steps of `pieces.split_read`.
-    pieces: tuple["Step", ...] = ()
+    pieces: tuple[Step, ...] = ()
     # If the contents of a view differ: Cassandra's outcome of `Statement.base_read`.
     base: Outcome | None = None
     # If accordd has rightly refused a sum that overflows: its outcome with the total wrapped.
@@ -124,13 +124,13 @@ class Difference:
         checks = [step.theirs for step in self.steps[:-1] if step.statement.kind == "check"]
         return checks[-1] if checks else Outcome("rows")
 
-    def against(self, theirs: Outcome, ours: Outcome | None = None) -> "Difference | None":
+    def against(self, theirs: Outcome, ours: Outcome | None = None) -> Difference | None:
         """The same steps with other last outcomes; `None` if those are equal."""
         last = Step(self.steps[-1].statement, ours or self.ours, theirs)
         aspect = compare(last.ours, last.theirs)
         return Difference(self.table, [*self.steps[:-1], last], aspect) if aspect else None
 
-    def parts(self) -> Iterator["Difference"]:
+    def parts(self) -> Iterator[Difference]:
         """The difference in each single column and marker, if the two results have the same shape."""
         shapes = {(it.kind, len(it.rows), len(it.columns), len(it.markers)) for it in (self.ours, self.theirs)}
         if len(shapes) > 1 or self.aspect == "page sizes":

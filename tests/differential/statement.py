@@ -78,7 +78,7 @@ class BaseRead(Tag):
 class Items:
     """A list that may shrink to `minimum` items. `prefix` is written only if there are items."""
 
-    items: tuple["Node", ...]
+    items: tuple[Node, ...]
     separator: str = ", "
     minimum: int = 1
     prefix: str = ""
@@ -94,7 +94,7 @@ class Values:
     """The `(names) VALUES (terms)` of an INSERT. A name and its term are removed together."""
 
     names: tuple[str, ...]
-    terms: tuple["Node", ...]
+    terms: tuple[Node, ...]
 
 
 Leaf = str | Marker | Tag
@@ -186,7 +186,7 @@ class Statement:
     def text(self, table: str = "t") -> str:
         return self.template.replace(TABLE, table)
 
-    def simpler(self) -> Iterator["Statement"]:
+    def simpler(self) -> Iterator[Statement]:
         yield from (replace(self, tree=tree) for tree in simpler_nodes(self.tree))
         if self.prepared:
             yield replace(self, prepared=False)

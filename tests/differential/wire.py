@@ -150,7 +150,7 @@ class Connection:
         self.custom_payload: dict[str, bytes | None] = {}
 
     @classmethod
-    async def open(cls, contact: str, login: Login | None = None, client_id: str = "") -> "Connection":
+    async def open(cls, contact: str, login: Login | None = None, client_id: str = "") -> Connection:
         """Uses `login` if the server asks for one."""
         host, _, port = contact.rpartition(":")
         connection = cls(*await asyncio.open_connection(host, int(port)))

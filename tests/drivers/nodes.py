@@ -11,7 +11,6 @@ from pathlib import Path
 
 # The scripts of this folder are run by their path, so Python does not search the repository's root.
 sys.path.append(str(Path(__file__).resolve().parents[2]))
-sys.path.append(str(Path(__file__).resolve().parents[2] / "helpers/python/src"))
 
 from tests.launcher import LOGINS, ROOT, TIMEOUT_S, Address, Cluster, Sandbox, wait_until, with_long_quorum_timeout
 

@@ -18,7 +18,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import count
 from threading import Lock, Thread
-from typing import ClassVar, NamedTuple, TypeVar
+from typing import ClassVar, NamedTuple
 
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, Session
 from cassandra.policies import WhiteListRoundRobinPolicy
@@ -27,8 +27,6 @@ from run import SETTINGS, java
 
 SPECULATION_DELAY_MS = 20
 KEYSPACE = "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}; USE k;"
-
-T = TypeVar("T")
 
 
 class Driver(NamedTuple):
@@ -90,7 +88,7 @@ def inline(text: str, *values: int) -> str:
     return text.replace("?", "{}").format(*values)
 
 
-def in_threads(work: Callable[[int], T], items: Iterable[int], threads: int = 16) -> list[T]:
+def in_threads[T](work: Callable[[int], T], items: Iterable[int], threads: int = 16) -> list[T]:
     with ThreadPoolExecutor(threads) as pool:
         return list(pool.map(work, items))
 

@@ -96,7 +96,7 @@ def run(binary: str, suite: Suite, schemas: Path) -> None:
             "ACCORDD_PORT": str(nodes.port),
             "ACCORDD_PID": str(nodes.running[1].pid),
             "ACCORDD_SICK_HOST": HOSTS[2],
-            "PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "helpers/python/src")]),
+            "PYTHONPATH": str(ROOT),
             "ACCORDD_SCHEMAS": str(schemas.resolve()),
         }
         if suite.retries and disk:

@@ -87,7 +87,7 @@ class Writes:
     def other_executes(self, text: str) -> bool:
         try:
             self.other.execute(text)
-        except (RequestExecutionException, NoHostAvailable):
+        except RequestExecutionException, NoHostAvailable:
             return False
         return True
 

@@ -87,7 +87,7 @@ class Link:
         except ServerError as error:
             if error.outcome.kind != "failure":
                 raise
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass
         self.close()
         return None

@@ -90,7 +90,7 @@ class Result:
     transaction: bytes = b""
 
     @classmethod
-    def decode(cls, message: bytes) -> "Result":
+    def decode(cls, message: bytes) -> Result:
         _, flags, _, opcode, _ = HEADER.unpack_from(message)
         body = BytesIO(message[HEADER.size :])
         assert opcode != ERROR, body.read()

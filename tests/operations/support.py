@@ -35,7 +35,7 @@ class Nodes(Cluster):
         name: str,
         count: int,
         settings: str = "",
-        like: "Nodes | None" = None,
+        like: Nodes | None = None,
         deadline: str | None = None,
         cluster_keys: str = "",
     ) -> None:
@@ -62,7 +62,7 @@ class Nodes(Cluster):
         box.run("keygen", self.config, *(f"--add={node}" for node in self.ids if like))
 
     @classmethod
-    def with_logins(cls, box: Sandbox, name: str, count: int, password: str, settings: str = "") -> "Nodes":
+    def with_logins(cls, box: Sandbox, name: str, count: int, password: str, settings: str = "") -> Nodes:
         nodes = cls(box, name, count, f"{LOGINS}\n{settings}")
         nodes.write_password(password)
         nodes.login = ["--user=admin", f"--password={password}"]

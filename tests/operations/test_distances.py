@@ -10,7 +10,7 @@ from cassandra.cluster import NoHostAvailable, Session
 from cassandra.protocol import ConfigurationException, OverloadedErrorMessage, SyntaxException
 from cassandra.query import SimpleStatement
 
-from examples.python.interactive import Transaction, is_conflict
+from accordd.interactive import Transaction, is_conflict
 
 from ..regions import Regions
 from .support import OperationsTest, wait_until
@@ -80,7 +80,7 @@ class DistanceTest(OperationsTest):
     def writes(self, session: Session, text: str) -> bool:
         try:
             session.execute(text)
-        except (NoHostAvailable, OverloadedErrorMessage, Unavailable, WriteTimeout):
+        except NoHostAvailable, OverloadedErrorMessage, Unavailable, WriteTimeout:
             return False
         return True
 

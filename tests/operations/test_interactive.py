@@ -13,7 +13,7 @@ from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Cluster, Session
 from cassandra.protocol import SyntaxException
 
-from examples.python.interactive import STATE, Transaction
+from accordd.interactive import STATE, Transaction
 
 from ..launcher import ROOT
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication

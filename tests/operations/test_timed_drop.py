@@ -13,7 +13,7 @@ ROUNDS = 10
 def succeeds(future: ResponseFuture) -> bool:
     try:
         future.result()
-    except (DriverException, NoHostAvailable):
+    except DriverException, NoHostAvailable:
         return False
     return True
 

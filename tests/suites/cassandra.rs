@@ -104,20 +104,20 @@ mod exhaustive {
     use std::time::{SystemTime, UNIX_EPOCH};
 
     #[test]
-    #[ignore = "needs Python, Java 17 and Maven"]
+    #[ignore = "needs Python, Maven and micromamba"]
     fn live_move_of_an_application() {
         migrate("15", "tests.migration.test_move");
     }
 
     #[test]
-    #[ignore = "needs Python, Java 17 and Maven"]
+    #[ignore = "needs Python, Maven and micromamba"]
     fn live_comparison_of_permissions() {
         let cassandra = Cassandra::start("14", &[("LOGINS", "true")]);
         run(python("tests.differential.permissions").args(["--binary", PROGRAM, "--cassandra", &cassandra.host]));
     }
 
     #[test]
-    #[ignore = "needs Python, Java 17 and Maven"]
+    #[ignore = "needs Python, Maven and micromamba"]
     fn live_comparison_of_statements() {
         // With logins, Cassandra would read its role tables for each statement.
         let cassandra = Cassandra::start("9", &[("EXTRA", "materialized_views_enabled: true")]);
@@ -131,7 +131,7 @@ mod exhaustive {
     }
 
     #[test]
-    #[ignore = "needs Python, Java 17 and Maven"]
+    #[ignore = "needs Python, Maven and micromamba"]
     fn live_import() {
         migrate("13", "tests.migration.test_import");
     }
@@ -143,7 +143,7 @@ mod exhaustive {
     }
 
     #[test]
-    #[ignore = "needs Python, Java 17 and Maven"]
+    #[ignore = "needs Python, Maven and micromamba"]
     fn live_import_from_5_0() {
         import_from_release("17", "5.0.6", "cidr_authorizer: {class_name: CassandraCIDRAuthorizer}");
     }

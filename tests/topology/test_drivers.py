@@ -30,7 +30,7 @@ class PlacementTest(unittest.TestCase):
     def is_available(self, session, host, keyspace, key):
         try:
             session.execute(f"SELECT k FROM {keyspace}.t WHERE k = {key}", host=host)
-        except (Unavailable, NoHostAvailable):
+        except Unavailable, NoHostAvailable:
             return False
         return True
 

@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Callable
-from typing import TypeVar
 
 # The commit and the cluster version of each release.
 RELEASES = {
@@ -30,9 +29,7 @@ COMMIT, RELEASED_VERSION = RELEASES[RELEASE]
 OLD = program_in("ACCORDD_RELEASE_BINARY")
 NEW = program_in("ACCORDD_BINARY")
 
-T = TypeVar("T")
 
-
-def only_if(applies: bool) -> Callable[[T], T | None]:
+def only_if[T](applies: bool) -> Callable[[T], T | None]:
     """Removes a test or a class that does not apply to the release. A skip would report it as missing coverage."""
     return lambda test: test if applies else None

@@ -22,7 +22,7 @@ KEYS = 30
 def try_insert(session: Session, key: int) -> bool:
     try:
         session.execute("INSERT INTO two.t (id) VALUES (%s)", [key])
-    except (DriverException, ErrorMessage, NoHostAvailable):
+    except DriverException, ErrorMessage, NoHostAvailable:
         return False
     return True
 

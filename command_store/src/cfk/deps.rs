@@ -18,7 +18,7 @@ pub(crate) struct Conflicts {
 /// that it does not cover. It saves scanning the whole prefix.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct QuietFrontier {
-    frontier: SmallVec<[(TxnId, Timestamp); 1]>,
+    frontier: SmallVec<(TxnId, Timestamp), 1>,
     last_write: Option<(TxnId, Timestamp)>,
 }
 
@@ -73,7 +73,7 @@ impl CommandsForKey {
     pub(crate) fn conflicts(&self, id: TxnId, bound: Timestamp, elide: bool) -> Conflicts {
         let cover = if elide { self.covering_write(bound) } else { None };
         let mut found = Conflicts::default();
-        let mut deps: SmallVec<[TxnId; 8]> = SmallVec::new();
+        let mut deps: SmallVec<TxnId, 8> = SmallVec::new();
         // A write that is later by both id and execution time waits for `other`, so waiting for that write is enough.
         let is_covered = |other: TxnId, at: Timestamp| {
             cover.is_some_and(|(write, write_at)| other != write && other < write && at < write_at)

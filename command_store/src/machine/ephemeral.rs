@@ -26,7 +26,7 @@ const AGE_MAX: Micros = Micros::from_secs(30);
 struct EphemeralRead {
     reply_to: ReplyTo,
     txn: Txn,
-    keys: SmallVec<[Key; 2]>,
+    keys: SmallVec<Key, 2>,
     /// The reply that the data completes. Set only in the first round.
     named: Option<EphemeralReadDeps>,
     /// The deps that are not yet applied locally.
@@ -61,7 +61,7 @@ pub(super) struct EphemeralReads {
     /// Ordered by id, so the oldest read is first.
     reads: BTreeMap<TxnId, Box<EphemeralRead>>,
     /// The reads that each transaction blocks.
-    waiting: BTreeMap<TxnId, SmallVec<[TxnId; 2]>>,
+    waiting: BTreeMap<TxnId, SmallVec<TxnId, 2>>,
     last_serial: u64,
 }
 

@@ -114,7 +114,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Those of `writes` to the keys that this store owns. A store also owns the transactions of a retired placement,
     /// but has received their writes as streamed rows; it has no `deps` for those keys.
-    pub(super) fn own_writes(&self, id: TxnId, writes: &[(Key, Bytes)], deps: &Deps) -> SmallVec<[(Key, Bytes); 2]> {
+    pub(super) fn own_writes(&self, id: TxnId, writes: &[(Key, Bytes)], deps: &Deps) -> SmallVec<(Key, Bytes), 2> {
         let mut deps_at = deps.cursor();
         writes.iter().filter(|(key, _)| self.owns(id, key) && deps_at(key).is_some()).cloned().collect()
     }
@@ -125,7 +125,7 @@ impl<H: Hooks> CommandStore<H> {
         (id, command): (TxnId, &Command),
         outcome: &Outcome,
         deps: &Deps,
-    ) -> SmallVec<[(Key, Bytes); 2]> {
+    ) -> SmallVec<(Key, Bytes), 2> {
         let mut writes = self.own_writes(id, &outcome.writes, deps);
         if command.parts().is_some() {
             writes.retain(|(key, _)| !command.is_applied_early(key));

@@ -164,7 +164,7 @@ pub(crate) struct Tracked {
     /// Whether the deps are stable and `waiting_on` has been computed.
     is_scheduled: bool,
     /// The coordinators waiting for read data.
-    readers: SmallVec<[ReadRequest; 1]>,
+    readers: SmallVec<ReadRequest, 1>,
     /// Whether a row read is in flight.
     rows_asked: bool,
     /// The coordinators that read a split bundle key by key.
@@ -206,7 +206,7 @@ pub struct CommandStore<H> {
     unknown: Command,
     keys: KeyMap<CommandsForKey>,
     /// The keys at which each transaction was first seen as a dependency. They may lie outside its known scope.
-    transitive_keys: BTreeMap<TxnId, SmallVec<[Key; 2]>>,
+    transitive_keys: BTreeMap<TxnId, SmallVec<Key, 2>>,
     /// Unblocked transactions that are waiting to be read or applied.
     runnable: VecDeque<TxnId>,
     /// The bundles that have an outcome and are blocked, each once, with the time at which they are split.

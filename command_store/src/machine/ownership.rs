@@ -68,7 +68,7 @@ impl<H: Hooks> CommandStore<H> {
         self.config.owns(id, key)
     }
 
-    pub(crate) fn own_keys(&self, id: TxnId, keys: &[Key]) -> SmallVec<[Key; 2]> {
+    pub(crate) fn own_keys(&self, id: TxnId, keys: &[Key]) -> SmallVec<Key, 2> {
         keys.iter().filter(|key| self.owns(id, key)).cloned().collect()
     }
 

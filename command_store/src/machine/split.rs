@@ -148,7 +148,7 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// The store's own writes of the split bundle `id` to `keys`.
-    pub(super) fn writes_at(&self, id: TxnId, keys: &[Key]) -> SmallVec<[(Key, Bytes); 2]> {
+    pub(super) fn writes_at(&self, id: TxnId, keys: &[Key]) -> SmallVec<(Key, Bytes), 2> {
         if keys.is_empty() {
             return SmallVec::new();
         }

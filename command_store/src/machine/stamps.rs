@@ -54,7 +54,7 @@ impl<H: Hooks> CommandStore<H> {
             return Some(pre_accept);
         }
         let own = self.own_keys(id, scope.keys());
-        let mut partitions: SmallVec<[u64; 16]> = own.iter().map(partition_id).collect();
+        let mut partitions: SmallVec<u64, 16> = own.iter().map(partition_id).collect();
         partitions.sort_unstable();
         let owns = |partition| partitions.binary_search(&partition).is_ok();
         self.stamps.recent.evict(turn.now.wall);
@@ -177,7 +177,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// The outcome of each member of `id`; empty if the store has no result. A deferred member runs again with the same
     /// stamp, so even a split bundle must tell it from an applied one.
-    fn outcomes_of(&self, id: TxnId) -> SmallVec<[Outcome; bundle::MEMBERS_MAX]> {
+    fn outcomes_of(&self, id: TxnId) -> SmallVec<Outcome, { bundle::MEMBERS_MAX }> {
         let command = self.known(id);
         let outcome_of = |result: Option<&Blob>| match result {
             Some(result) if self.semantics.has_taken_effect(result) => Outcome::Applied,
@@ -190,7 +190,7 @@ impl<H: Hooks> CommandStore<H> {
         };
         match command.outcome().map(|outcome| &outcome.result) {
             Some(result) if result.kind == bundle::KIND => of_members(result),
-            Some(result) => smallvec::smallvec![outcome_of(Some(result))],
+            Some(result) => [outcome_of(Some(result))].into(),
             None => of_parts().as_ref().map(of_members).unwrap_or_default(),
         }
     }

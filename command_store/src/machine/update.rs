@@ -106,7 +106,7 @@ impl<H: Hooks> CommandStore<H> {
         let scope = command.scope().cloned();
         let known = scope.as_ref().map_or(&[][..], Scope::keys);
         let own = known.iter().filter(|key| self.config.owns(id, key));
-        let mut entries: SmallVec<[_; 2]> = SmallVec::new();
+        let mut entries: SmallVec<_, 2> = SmallVec::new();
         let mut deps_at = command.deps().cursor();
         for key in own {
             entries.push((key, Entry::with_deps(id, command, key, deps_at(key))));
@@ -155,7 +155,7 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// The keys in the known scope of `id` that this store owns.
-    pub(super) fn keys_of(&self, id: TxnId) -> SmallVec<[Key; 2]> {
+    pub(super) fn keys_of(&self, id: TxnId) -> SmallVec<Key, 2> {
         let scope = self.commands.get(&id).and_then(|tracked| tracked.command.scope());
         scope.map_or_else(SmallVec::new, |scope| self.own_keys(id, scope.keys()))
     }

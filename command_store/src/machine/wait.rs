@@ -13,7 +13,7 @@ const WAITERS_MAX: usize = 128;
 #[derive(Clone)]
 pub(super) struct Waiter {
     reply_to: ReplyTo,
-    pub(super) keys: SmallVec<[Key; 2]>,
+    pub(super) keys: SmallVec<Key, 2>,
     until: AwaitUntil,
 }
 

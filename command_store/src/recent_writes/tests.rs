@@ -22,7 +22,7 @@ fn touching(change: Change, row: u8) -> Bytes {
 /// A write to row 0 of partition 0, sent so many milliseconds after the start. Each has a statement of its own.
 fn write(millis: u64, change: Change, flags: u8) -> Stamp {
     let sent_at = START + millis * 1000;
-    let partitions = smallvec::smallvec![(0, touching(change, 0))];
+    let partitions = [(0, touching(change, 0))].into();
     Stamp { client: 1, timestamp: sent_at.cast_signed(), digest: millis as u32, sent_at, sent_by: 0, flags, partitions }
 }
 
@@ -82,7 +82,7 @@ fn overwrites_of_one_cell_run_in_the_order_of_their_timestamps() {
     assert_eq!(after(overwrite(0), Outcome::Unfinished, overwrite(1)), Err(Obstacle::Awaits(id(1))));
     assert_eq!(after(overwrite(1), Outcome::Unfinished, overwrite(0)), Err(Obstacle::Awaits(id(1))));
     for (partition, row) in [(0, 1), (1, 0)] {
-        let partitions = smallvec::smallvec![(partition, touching(Change::Assigns, row))];
+        let partitions = [(partition, touching(Change::Assigns, row))].into();
         assert_eq!(after_applied(overwrite(1), Stamp { partitions, ..overwrite(0) }), Ok(()));
     }
 }

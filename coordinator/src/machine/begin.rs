@@ -273,7 +273,7 @@ impl<H: Hooks> Coordinator<H> {
     /// transaction.
     fn home(&self, id: TxnId, keys: &[Key]) -> Key {
         let is_own = |key: &&Key| self.config.topology.replicates(self.config.node, key);
-        let own: SmallVec<[&Key; 4]> = keys.iter().filter(is_own).collect();
+        let own: SmallVec<&Key, 4> = keys.iter().filter(is_own).collect();
         let candidates = if own.is_empty() { keys.iter().collect() } else { own };
         candidates[(id.hlc().0 % candidates.len() as u64) as usize].clone()
     }

@@ -135,7 +135,7 @@ impl<H: Hooks> Coordinator<H> {
     /// The hash of the [`FailureDomain`] of a transaction on `keys`, and whether it has several replica sets. `None` if it
     /// must run alone.
     fn failure_domain_of(&self, keys: &[Key]) -> Option<(u64, bool)> {
-        let mut shards = SmallVec::<[&Shard; MEMBER_KEYS_MAX]>::new();
+        let mut shards = SmallVec::<&Shard, MEMBER_KEYS_MAX>::new();
         let mut domain = FailureDomain::default();
         for (index, key) in keys.iter().enumerate() {
             let shard = self.config.topology.shard_of(key.routing)?;

@@ -21,7 +21,7 @@ pub(super) struct DurableNotices {
 #[derive(Debug)]
 struct Batch {
     to: NodeId,
-    ids: SmallVec<[TxnId; 16]>,
+    ids: SmallVec<TxnId, 16>,
     since: Micros,
     due: Micros,
 }
@@ -64,7 +64,7 @@ impl DurableNotices {
 
     /// Equal batches become one message, which is encoded once.
     fn send(&mut self, is_chosen: impl Fn(&Batch) -> bool, out: &mut Effects) {
-        let mut chosen: SmallVec<[Batch; 3]> = self.batches.extract_if(.., |batch| is_chosen(batch)).collect();
+        let mut chosen: SmallVec<Batch, 3> = self.batches.extract_if(.., |batch| is_chosen(batch)).collect();
         while let Some(Batch { to, ids, .. }) = chosen.pop() {
             let equal = chosen.iter().filter(|other| other.ids == ids).map(|other| other.to);
             let to: NodeSet = equal.chain([to]).collect();

@@ -40,7 +40,7 @@ pub(super) struct Reading {
     reader: NodeId,
     deps: Deps,
     /// The GC watermarks of the other members that have replied. `deps` may omit the writes below them.
-    omitted_before: SmallVec<[Hlc; 2]>,
+    omitted_before: SmallVec<Hlc, 2>,
     early: Option<Early>,
     /// The replicas asked for data in the second round.
     readers: NodeSet,

@@ -12,7 +12,7 @@ use std::hash::BuildHasher;
 /// The distinct replica sets of a transaction, each with its replication group.
 #[derive(Default)]
 pub(super) struct FailureDomain<'a> {
-    sets: SmallVec<[(u64, &'a Replicas); 4]>,
+    sets: SmallVec<(u64, &'a Replicas), 4>,
 }
 
 impl<'a> FailureDomain<'a> {
@@ -33,9 +33,9 @@ impl<'a> FailureDomain<'a> {
 
     /// Transactions with equal hashes have the same voters in all, and the same failures stop them.
     pub(super) fn hash(&self) -> u64 {
-        let mut causes = SmallVec::<[u64; 12]>::new();
+        let mut causes = SmallVec::<u64, 12>::new();
         for (group, set) in &self.sets {
-            let voters: SmallVec<[u32; 8]> = set.voters().iter().map(|node| node.0).collect();
+            let voters: SmallVec<u32, 8> = set.voters().iter().map(|node| node.0).collect();
             match (set.nodes.len(), &voters[..]) {
                 (3, &[a, b, c]) => {
                     causes.extend([(a, b), (a, c), (b, c)].map(|pair| FxBuildHasher.hash_one((group, pair))));

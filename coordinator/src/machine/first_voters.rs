@@ -32,7 +32,7 @@ pub(super) fn choose<H>(subject: &Subject, env: &Env<'_, H>) -> NodeSet {
     let distances = env.laggards.distances();
     let mut first = NodeSet::new();
     for group in subject.groups.iter() {
-        let mut electors: SmallVec<[NodeId; 9]> = group.electorate.iter().collect();
+        let mut electors: SmallVec<NodeId, 9> = group.electorate.iter().collect();
         electors.sort_by_key(|node| (distances.to(*node), *node != env.config.node));
         for node in electors.into_iter().take(group.nodes.len() - group.electorate.len()) {
             first.insert(node);

@@ -95,7 +95,7 @@ impl Laggards {
         if quick_count * 2 >= self.voters.len() {
             return least;
         }
-        let mut averages: SmallVec<[u64; 8]> = self.voters.iter().map(|voter| voter.average.0).collect();
+        let mut averages: SmallVec<u64, 8> = self.voters.iter().map(|voter| voter.average.0).collect();
         averages.sort_unstable();
         let usual = averages[(averages.len() - 1) / 2];
         Micros(usual * factor).clamp(least, most.max(least))

@@ -27,7 +27,7 @@ pub(super) struct PreAccepting {
     first_votes: FirstVotes,
     /// Those of a stamped write.
     first_voters: NodeSet,
-    oks: SmallVec<[(NodeId, PreAcceptOk); 3]>,
+    oks: SmallVec<(NodeId, PreAcceptOk), 3>,
     early_reads: Option<Box<EarlyReads>>,
     /// The subject forgets its members once their clients have timed out, but each repeat must carry their stamps.
     stamps: Vec<(u8, Stamp)>,

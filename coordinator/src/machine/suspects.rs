@@ -72,8 +72,8 @@ impl<H> Env<'_, H> {
     }
 
     /// `nodes` in the order of preference, with the reader of `keys` first. Equals are rotated by `id`.
-    pub(super) fn by_preference(&self, nodes: &NodeSet, keys: &[Key], id: TxnId) -> SmallVec<[NodeId; 4]> {
-        let mut order: SmallVec<[NodeId; 4]> = nodes.iter().collect();
+    pub(super) fn by_preference(&self, nodes: &NodeSet, keys: &[Key], id: TxnId) -> SmallVec<NodeId, 4> {
+        let mut order: SmallVec<NodeId, 4> = nodes.iter().collect();
         order.rotate_left(id.hlc().0 as usize % nodes.len().max(1));
         order.sort_by_key(|node| self.read_rank(*node));
         let blames = self.config.topology.blames();

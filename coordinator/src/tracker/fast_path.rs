@@ -2,7 +2,7 @@
 
 use super::Groups;
 use protocol::{FastPathKind, NodeId, NodeSet, VotingGroup, paranoid};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// The result of the votes so far.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -34,7 +34,7 @@ enum GroupResult {
 pub struct FastPathTracker {
     groups: Groups,
     /// The result of each group, once it is determined.
-    done: SmallVec<[Option<GroupResult>; 2]>,
+    done: SmallVec<Option<GroupResult>, 2>,
     kind: FastPathKind,
     is_fast_enabled: bool,
     /// The nodes whose votes the fast path needs in any case.
@@ -51,7 +51,7 @@ impl FastPathTracker {
     /// Creates a tracker with the fast quorum of `kind`. If `is_fast_enabled` is false, no vote counts as fast.
     pub fn new(groups: Groups, kind: FastPathKind, is_fast_enabled: bool) -> Self {
         Self {
-            done: smallvec![None; groups.len()],
+            done: smallvec::from_elem(None, groups.len()),
             groups,
             kind,
             is_fast_enabled,

@@ -152,9 +152,8 @@ impl World {
         let is_special = |replica: &usize| {
             (0..self.txns).any(|txn| self.kinds[txn].is_privileged() && self.coordinators[txn] == *replica)
         };
-        let alike: SmallVec<[usize; REPLICAS_MAX]> =
-            (0..self.replicas).filter(|replica| !is_special(replica)).collect();
-        let mut records: SmallVec<[_; REPLICAS_MAX]> = alike.iter().map(|replica| state.records[*replica]).collect();
+        let alike: SmallVec<usize, REPLICAS_MAX> = (0..self.replicas).filter(|replica| !is_special(replica)).collect();
+        let mut records: SmallVec<_, REPLICAS_MAX> = alike.iter().map(|replica| state.records[*replica]).collect();
         records.sort_unstable();
         alike.iter().zip(records).for_each(|(replica, records)| state.records[*replica] = records);
     }

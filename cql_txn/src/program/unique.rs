@@ -22,7 +22,7 @@ const SHOWN_MAX: usize = 100;
 pub(crate) struct IndexKey<'t> {
     /// The key in a program of the first layout, which may be too long.
     pub(crate) ordered: Vec<u8>,
-    types: smallvec::SmallVec<[&'t Type; 2]>,
+    types: smallvec::SmallVec<&'t Type, 2>,
 }
 
 impl<'t> IndexKey<'t> {

@@ -60,10 +60,10 @@ fn encode(parts: &[Part<'_>], composed: &[u8]) -> Vec<u8> {
 }
 
 /// The captured parts of any write, and the write that has the effect of the whole. `None` if it is malformed.
-pub(crate) fn open(write: &[u8]) -> Option<(SmallVec<[Part<'_>; 1]>, &[u8])> {
+pub(crate) fn open(write: &[u8]) -> Option<(SmallVec<Part<'_>, 1>, &[u8])> {
     let Some(rest) = write.strip_prefix(&[FORMAT]) else { return Some((SmallVec::new(), write)) };
     let mut from = Reader(rest);
-    let mut parts = SmallVec::<[Part<'_>; 1]>::new();
+    let mut parts = SmallVec::<Part<'_>, 1>::new();
     for _ in 0..from.count()? {
         parts.push((from.u8()?, from.bytes()?));
     }
@@ -84,7 +84,7 @@ pub(crate) fn of_member(write: Bytes, index: usize) -> Bytes {
     if index == 0 || !is_captured(&write) {
         return write;
     }
-    let mut bytes = SmallVec::<[u8; 128]>::from_slice(&write);
+    let mut bytes = SmallVec::<u8, 128>::from(&write[..]);
     bytes[MEMBER_AT] = index as u8;
     Bytes::copy_of(&bytes)
 }

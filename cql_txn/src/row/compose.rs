@@ -15,7 +15,7 @@ pub(crate) struct WrittenRow<'a> {
     pub(crate) clustering: &'a [u8],
     /// The flags, and the fields that they announce.
     head: &'a [u8],
-    cells: SmallVec<[Cell<'a>; 2]>,
+    cells: SmallVec<Cell<'a>, 2>,
 }
 
 impl<'a> WrittenRow<'a> {
@@ -89,7 +89,7 @@ impl<'a> WrittenRow<'a> {
 }
 
 /// The rows of a write in order; `None` if it deletes a range or the partition, or cannot be decoded.
-pub(crate) fn written_rows(write: &[u8]) -> Option<SmallVec<[WrittenRow<'_>; 2]>> {
+pub(crate) fn written_rows(write: &[u8]) -> Option<SmallVec<WrittenRow<'_>, 2>> {
     let [1 | 2, 0, rows @ ..] = write else { return None };
     let mut from = Reader(rows);
     std::iter::from_fn(|| (!from.is_empty()).then(|| WrittenRow::take(&mut from))).collect()

@@ -100,7 +100,7 @@ pub(crate) fn purge_due(name: &[u8], value: &[u8]) -> Option<u64> {
     let mut row = StoredRow::open(value)?;
     let own = [row.deletions, Deletions::default()];
     // The horizon and the approximate size of each part that can be dropped.
-    let mut parts: SmallVec<[(u64, usize); 8]> = SmallVec::new();
+    let mut parts: SmallVec<(u64, usize), 8> = SmallVec::new();
     parts.extend(row.deletions.plain.map(|at| (hlc_of(at).saturating_add(1), at.len())));
     parts.extend(row.deletions.retained().map(|of| (of.end(), size_of::<Record>())));
     let mut is_permanent = false;

@@ -64,7 +64,7 @@ pub(crate) struct RowWrite {
     /// The write time of the liveness marker, if it is not the executeAt.
     pub(crate) live_shown: Option<i64>,
     /// Sorted by column id and path, without duplicates.
-    pub(crate) cells: SmallVec<[CellWrite; 1]>,
+    pub(crate) cells: SmallVec<CellWrite, 1>,
     /// The cells of further columns, sorted by column id.
     pub(crate) collections: Vec<EncodedCells>,
 }

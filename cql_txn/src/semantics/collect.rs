@@ -20,7 +20,7 @@ pub(super) struct Reads<'a> {
     plan: Plan<'a>,
     pub(super) term: Option<RowTerms>,
     /// The indices of the reads, sorted by table and partition, and otherwise in plan order.
-    sorted: SmallVec<[usize; 4]>,
+    sorted: SmallVec<usize, 4>,
     /// Each partition's share of the plan's [`crate::Allowance`].
     share: Option<usize>,
     /// The rows that the reads have stepped through. Replicas differ in that, so no transaction's data may depend on it.
@@ -34,7 +34,7 @@ fn partition_of<'p>(plan: &'p Plan<'_>, read: usize) -> (TableId, &'p [u8]) {
 
 impl<'a> Reads<'a> {
     pub(super) fn of(plan: Plan<'a>, term: Option<RowTerms>, allowance: Option<usize>) -> Self {
-        let mut sorted: SmallVec<[usize; 4]> = (0..plan.steps.reads.len()).collect();
+        let mut sorted: SmallVec<usize, 4> = (0..plan.steps.reads.len()).collect();
         sorted.sort_by_key(|read| partition_of(&plan, *read));
         let share = allowance.map(|bytes| bytes / plan.steps.keys.len().max(1));
         Self { plan, term, sorted, share, visited: Counter::default() }
@@ -282,7 +282,7 @@ impl Reading<'_> {
         let (table, (what, column)) = (self.table, fetched_of(column));
         let known = &table.columns[column];
         let is_static_row = table.clustering_count > 0 && row.clustering.is_empty();
-        let from = if known.is_static { statics } else { Some(row).filter(|_| !is_static_row) };
+        let from = if known.is_static { statics } else { (!is_static_row).then_some(row) };
         if what == Fetched::Value && column < table.partition_count + table.clustering_count {
             return put_nullable(out, row.key_as_written(known.id));
         }

@@ -16,7 +16,6 @@ use crate::row::{Batch, CellWrite, Header, Row, RowWrite, Write, name_of};
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::{At, Error};
 use protocol::{Blob, Bytes, Execution, Key, PartitionReader, TableId};
-use smallvec::smallvec;
 
 /// The reserved table of the guards. The partition key is the id of the table that changes.
 const GUARDS_TABLE: TableId = TableId(13);
@@ -75,8 +74,7 @@ fn run(body: &[u8], data: &[(Key, Bytes)]) -> Option<Execution> {
             return Some(reject(&Error::invalid(At::NOWHERE, "a later step of the change of mode has begun")));
         }
         let cell = CellWrite { column: STEP_COLUMN, value: Some(step.to_be_bytes().to_vec()), ..CellWrite::default() };
-        let guard =
-            Write { rows: vec![RowWrite { cells: smallvec![cell], ..RowWrite::default() }], ..Write::default() };
+        let guard = Write { rows: vec![RowWrite { cells: [cell].into(), ..RowWrite::default() }], ..Write::default() };
         writes.push((key.clone(), guard.encode(crate::PLAN_VERSION_2).into()));
     }
     from.end(Execution { writes, result: result::void(&[]) })

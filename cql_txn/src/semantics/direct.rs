@@ -12,7 +12,7 @@ use cql_syntax::ast::Function;
 use cql_value::encoding::Reader;
 use cql_value::partition_component;
 use protocol::{HEADER, Key, PartitionReader, Size, Span};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// A plan with more items and filter values has its work metered, which only the general way does.
@@ -104,7 +104,7 @@ impl Direct {
         let dropped = plan.steps.header.as_ref().map_or(&[][..], |header| &header.dropped[table_index]);
         let header = rows.get(HEADER);
         let Some(header) = Header::open(header.as_deref()) else { return End::Declined };
-        let partition: SmallVec<[_; 2]> =
+        let partition: SmallVec<_, 2> =
             (0..self.partition_used).map(|at| partition_component(&key.partition, at, table.partition_count)).collect();
         let mut live_left = read.limit.unwrap_or(u32::MAX);
         let mut selected_left = per_partition.unwrap_or(u32::MAX);
@@ -117,7 +117,7 @@ impl Direct {
                 return row.end(true);
             }
             let decoded = self.clustering_values(table, clustering)?;
-            let mut columns: Values<'_> = smallvec![None; table.columns.len()];
+            let mut columns: Values<'_> = smallvec::from_elem(None, table.columns.len());
             for (column, value) in columns.iter_mut().zip(&partition) {
                 *column = value.as_deref();
             }
@@ -140,7 +140,7 @@ impl Direct {
             Some(live_left > 0 && selected_left > 0)
         };
         let mut bytes_left = VISITED_BYTES_MAX.get();
-        let mut last: SmallVec<[u8; 32]> = SmallVec::new();
+        let mut last: SmallVec<u8, 32> = SmallVec::new();
         // Present once the pass has ended early, with whether the partition is complete.
         let mut ended = None;
         for span in &self.spans {
@@ -150,7 +150,7 @@ impl Direct {
                 match clustering.and_then(|clustering| Some((clustering, select(clustering, entry)?))) {
                     Some((clustering, true)) => {
                         last.clear();
-                        last.extend_from_slice(clustering);
+                        last.extend_from_slice_copy(clustering);
                     }
                     stop => ended = Some(stop.is_some()),
                 }
@@ -171,7 +171,7 @@ impl Direct {
     }
 
     #[inline]
-    fn clustering_values(&self, table: &PlanTable<'_>, clustering: &[u8]) -> Option<SmallVec<[Vec<u8>; 2]>> {
+    fn clustering_values(&self, table: &PlanTable<'_>, clustering: &[u8]) -> Option<SmallVec<Vec<u8>, 2>> {
         let mut from = Reader(clustering);
         let mut values = SmallVec::new();
         for column in &table.columns[table.partition_count..][..self.clustering_used] {

@@ -12,7 +12,7 @@ use cql_value::encoding::Reader;
 use cql_value::error::Error;
 use cql_value::{Type, element, field, partition_component, parts};
 use protocol::{Bytes, Key, Timestamp};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// The results of all reads of a plan.
@@ -70,8 +70,8 @@ impl<'p> Slots<'p> {
         if keys.len() != data.len() || !data.iter().map(|(key, _)| key).zip(keys).all(is_same) {
             return Err(Error::server("the data read does not belong to the keys of this transaction"));
         }
-        let mut rest: SmallVec<[Reader<'p>; 4]> = data.iter().map(|(_, bytes)| Reader(bytes)).collect();
-        let mut begun: SmallVec<[bool; 4]> = smallvec![false; keys.len()];
+        let mut rest: SmallVec<Reader<'p>, 4> = data.iter().map(|(_, bytes)| Reader(bytes)).collect();
+        let mut begun: SmallVec<bool, 4> = smallvec::from_elem(false, keys.len());
         let slots = plan.steps.reads.iter().map(|read| {
             let from = &mut rest[read.key];
             if !std::mem::replace(&mut begun[read.key], true) && from.u8() != Some(READ) {

@@ -24,12 +24,12 @@ use cql_value::Type;
 use cql_value::error::{At, Error};
 use draft::Draft;
 use protocol::Timestamp;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
 /// The encoded writes, sorted by key index, and the warnings for the client.
-pub(super) type Built = (SmallVec<[(usize, Vec<u8>); 2]>, Vec<String>);
+pub(super) type Built = (SmallVec<(usize, Vec<u8>), 2>, Vec<String>);
 
 /// The warnings about overflows go to `wrapped`.
 pub(super) fn build<'p>(
@@ -38,7 +38,7 @@ pub(super) fn build<'p>(
     at: Timestamp,
     wrapped: &'p mut Warnings,
 ) -> Result<Built, Failure> {
-    let drafts = smallvec![None; plan.steps.keys.len()];
+    let drafts = smallvec::from_elem(None, plan.steps.keys.len());
     let mut building =
         Building { plan, slots, checker: Checker::of(plan), at, drafts, bytes: 0, warnings: Vec::new(), wrapped };
     match &plan.steps.header {
@@ -64,7 +64,7 @@ struct Building<'p> {
     checker: Checker<'p>,
     at: Timestamp,
     /// The write for each key index.
-    drafts: SmallVec<[Option<Draft>; 2]>,
+    drafts: SmallVec<Option<Draft>, 2>,
     /// The size of their cells.
     bytes: usize,
     warnings: Vec<String>,
@@ -95,7 +95,7 @@ impl<'p> Building<'p> {
             (row.live, row.live_expiry) = (true, expiry);
         }
         let table = &self.plan.tables[self.plan.steps.keys[write.key].table];
-        let mut ordered: SmallVec<[&Assigned<'p>; 4]> = write.assignments.iter().collect();
+        let mut ordered: SmallVec<&Assigned<'p>, 4> = write.assignments.iter().collect();
         ordered.sort_by_key(|assigned| self.removed_index(table, assigned).map(Reverse));
         for assigned in ordered {
             let column = &table.columns[assigned.column];

@@ -6,12 +6,12 @@ use crate::plan::{Slice, Slices};
 use cql_syntax::ast::Comparison;
 use cql_value::error::{At, Error};
 use protocol::{Key, Token};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Indices into the plan's keys.
-pub(super) type KeyIndices = SmallVec<[usize; 1]>;
+pub(super) type KeyIndices = SmallVec<usize, 1>;
 
 /// The most rows or partitions that one WHERE clause may name.
 const COMBINATIONS_MAX: usize = 10_000;
@@ -86,8 +86,7 @@ impl PartitionUse {
     /// The token of the partition key, which must have one value per column.
     pub(super) fn token(&self, table: &TableUse, values: &[Value<'_>]) -> Result<Token, Error> {
         let known = self.parts.iter().map(|part| part.values(values)).collect::<Result<Chosen<'_>, _>>()?;
-        let only: SmallVec<[&[u8]; 2]> =
-            known.iter().filter_map(|values| values.first().map(|value| &**value)).collect();
+        let only: SmallVec<&[u8], 2> = known.iter().filter_map(|values| values.first().map(|value| &**value)).collect();
         if matches!(only[..], [[]]) {
             return Ok(RING_END);
         }
@@ -101,7 +100,7 @@ impl PartitionUse {
     fn keys(&self, table: &TableUse, values: &[Value<'_>], out: &mut Vec<Key>) -> Result<(), Error> {
         let known = self.parts.iter().map(|part| part.values(values)).collect::<Result<Chosen<'_>, _>>()?;
         if self.parts.iter().all(KeyPart::is_one) {
-            let only: SmallVec<[&[u8]; 2]> = known.iter().map(|values| &*values[0]).collect();
+            let only: SmallVec<&[u8], 2> = known.iter().map(|values| &*values[0]).collect();
             out.push(self.key(table, &only)?);
             return Ok(());
         }
@@ -151,7 +150,7 @@ pub(crate) fn join_partition(values: &[impl AsRef<[u8]>]) -> Vec<u8> {
 }
 
 /// The allowed values of each key column.
-type Chosen<'v> = SmallVec<[Known<'v>; 2]>;
+type Chosen<'v> = SmallVec<Known<'v>, 2>;
 
 /// The Cartesian product of the key columns' values.
 fn combinations<'k>(parts: &[KeyPart], known: &'k [Known<'_>]) -> Result<Vec<Vec<&'k [u8]>>, Error> {
@@ -195,13 +194,13 @@ impl RowsUse {
     }
 
     /// The encoded clustering keys or key prefixes, sorted and unique.
-    pub(super) fn prefixes(&self, values: &[Value<'_>]) -> Result<SmallVec<[Vec<u8>; 1]>, Error> {
+    pub(super) fn prefixes(&self, values: &[Value<'_>]) -> Result<SmallVec<Vec<u8>, 1>, Error> {
         let known = self.prefix.iter().map(|part| part.values(values)).collect::<Result<Chosen<'_>, _>>()?;
         if self.prefix.iter().all(KeyPart::is_one) {
-            return Ok(smallvec![self.ordered(known.iter().map(|values| &*values[0]))]);
+            return Ok([self.ordered(known.iter().map(|values| &*values[0]))].into());
         }
         let choices = combinations(&self.prefix, &known)?;
-        let mut prefixes: SmallVec<[Vec<u8>; 1]> =
+        let mut prefixes: SmallVec<Vec<u8>, 1> =
             choices.iter().map(|choice| self.ordered(choice.iter().copied())).collect();
         prefixes.sort();
         prefixes.dedup();

@@ -4,7 +4,7 @@ use super::Filling;
 use cql_value::encoding::Reader;
 use cql_value::error::{At, Error};
 use cql_value::{Type, components, composite, elements};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// A bound value of the native protocol.
@@ -61,7 +61,7 @@ pub(crate) enum Choices {
 }
 
 /// The values of a key column after binding.
-pub(super) type Known<'v> = SmallVec<[Cow<'v, [u8]>; 1]>;
+pub(super) type Known<'v> = SmallVec<Cow<'v, [u8]>, 1>;
 
 /// A value after binding.
 pub(super) enum Filled<'v> {
@@ -166,9 +166,9 @@ impl KeyPart {
     }
 
     /// Splits one of the allowed values into the type, direction and value of each column.
-    pub(super) fn columns<'v>(&self, value: &'v [u8]) -> SmallVec<[(&Type, bool, &'v [u8]); 1]> {
+    pub(super) fn columns<'v>(&self, value: &'v [u8]) -> SmallVec<(&Type, bool, &'v [u8]), 1> {
         if self.tuple.is_empty() {
-            return smallvec![(&self.ty, self.descending, value)];
+            return [(&self.ty, self.descending, value)].into();
         }
         let values = components(value, self.tuple.len()).unwrap_or_default().into_iter().flatten();
         self.tuple.iter().zip(values).map(|((ty, descending), value)| (ty, *descending, value)).collect()
@@ -210,7 +210,7 @@ impl KeyPart {
     /// The column's values in the order given.
     pub(super) fn values<'v>(&'v self, values: &[Value<'v>]) -> Result<Known<'v>, Error> {
         match &self.choices {
-            Choices::One(source) => Ok(smallvec![self.value(source, values)?]),
+            Choices::One(source) => Ok([self.value(source, values)?].into()),
             Choices::Each(sources) => sources.iter().map(|source| self.value(source, values)).collect(),
             Choices::List(source) => {
                 let list = match source.value(values, self.at)? {

@@ -19,8 +19,8 @@ impl RotatingFile {
         let this = Self { path: path.to_owned(), file_max_bytes: max_bytes / FILES, is_failing: false };
         let (mut file, len) = this.reopen()?;
         // A power cut may have left a partial line, which must not merge with the next record.
-        let mut last = [b'\n'];
-        if len > 0 && file.read_at(&mut last, len - 1).is_ok() && last != [b'\n'] {
+        let mut last = *b"\n";
+        if len > 0 && file.read_at(&mut last, len - 1).is_ok() && last != *b"\n" {
             let _ = file.write_all(b"\n");
         }
         Ok(this)

@@ -189,11 +189,11 @@ pub fn from_hex(what: &'static str, text: &str) -> Result<Vec<u8>, Error> {
         None => Err(Error::Hex { what, at: at + 1, found }),
     };
     let digits = text.chars().enumerate().map(digit).collect::<Result<Vec<u8>, Error>>()?;
-    let pairs = digits.chunks_exact(2);
-    if !pairs.remainder().is_empty() {
+    let (pairs, rest) = digits.as_chunks::<2>();
+    if !rest.is_empty() {
         return Err(Error::HexOdd { what, digits: digits.len() });
     }
-    Ok(pairs.map(|pair| pair[0] << 4 | pair[1]).collect())
+    Ok(pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
 
 #[cfg(test)]

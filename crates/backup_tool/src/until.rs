@@ -3,7 +3,7 @@
 use jiff::fmt::temporal::Pieces;
 use jiff::fmt::{rfc2822, strtime};
 use jiff::tz::Offset;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use protocol::Hlc;
 
 /// What `date` prints in the C and the English locales, once its zone is an offset.
@@ -51,7 +51,7 @@ fn iso(text: &str) -> Option<Timestamp> {
     let pieces = Pieces::parse(&text).ok()?;
     let civil = pieces.date().to_datetime(pieces.time()?);
     match (pieces.to_numeric_offset(), pieces.time_zone_annotation()) {
-        (Some(_), Some(_)) => Some(text.parse::<Zoned>().ok()?.timestamp()),
+        (Some(_), Some(_)) => Some(text.parse::<ZonedDateTime>().ok()?.timestamp()),
         (None, Some(_)) => pieces.to_time_zone().ok()??.to_ambiguous_timestamp(civil).unambiguous().ok(),
         (offset, None) => offset.unwrap_or(Offset::UTC).to_timestamp(civil).ok(),
     }
@@ -86,14 +86,14 @@ fn with_zone(text: &str) -> Result<Option<Timestamp>, String> {
 }
 
 /// Some time in a zone with this abbreviation. Fails unless all zones that use it mean the same offset.
-fn offset_of(abbreviation: &str) -> Result<Zoned, String> {
+fn offset_of(abbreviation: &str) -> Result<ZonedDateTime, String> {
     /// January and July of 2025, which between them have the winter and the summer time of each zone.
     const SAMPLES: [Timestamp; 2] = [Timestamp::constant(1_736_000_000, 0), Timestamp::constant(1_752_000_000, 0)];
     let database = jiff::tz::db();
     let mut found = Vec::new();
     for zone in database.available().filter_map(|name| database.get(name.as_str()).ok()) {
         let named = SAMPLES.into_iter().filter(|time| zone.to_offset_info(*time).abbreviation() == abbreviation);
-        found.extend(named.map(|time| time.to_zoned(zone.clone())));
+        found.extend(named.map(|time| time.to_zoned_datetime(zone.clone())));
     }
     let problem = match found.pop() {
         Some(last) if found.iter().all(|other| other.offset() == last.offset()) => return Ok(last),

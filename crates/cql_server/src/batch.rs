@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn each_statement_has_its_own_values() {
-        let values = smallvec::smallvec![Value::Null];
+        let values = [Value::Null].into();
         let parameters = Parameters { values, ..Parameters::default() };
         let statements = vec![(Sent::Text("SELECT key FROM system.local WHERE key = ?"), 0), (Sent::Text("USE k"), 1)];
         let batch = Batch { opening: OPENINGS[0], statements, parameters };

@@ -12,7 +12,7 @@ use cql_txn::{Page, Value};
 use smallvec::SmallVec;
 
 /// Values of one statement, in the order of the request.
-pub(crate) type Values<'a> = SmallVec<[Value<'a>; 8]>;
+pub(crate) type Values<'a> = SmallVec<Value<'a>, 8>;
 
 /// A decoded request message.
 #[derive(Clone, PartialEq, Eq, Debug)]

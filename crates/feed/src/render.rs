@@ -79,7 +79,7 @@ impl Answer {
             }
             _ => {}
         }
-        Ok(Page { events: writer.events, next: Some(next).filter(|_| !is_caught_up), warning })
+        Ok(Page { events: writer.events, next: (!is_caught_up).then_some(next), warning })
     }
 }
 

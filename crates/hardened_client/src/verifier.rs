@@ -61,7 +61,7 @@ pub enum Progress {
 pub struct Operation {
     policy: Arc<Policy>,
     key: Key,
-    replicas: SmallVec<[NodeId; 8]>,
+    replicas: SmallVec<NodeId, 8>,
     reading: Option<ReadPhase>,
     /// For a read, the write-back.
     writing: Option<WritePhase>,
@@ -199,7 +199,7 @@ impl Verifier {
 
     /// The replicas of `key` in the order in which they serve as proxies. The nearest data centre is first, and the clients
     /// near it agree on one proxy for each partition.
-    fn proxies(&self, now: Now, key: &Key) -> SmallVec<[NodeId; 8]> {
+    fn proxies(&self, now: Now, key: &Key) -> SmallVec<NodeId, 8> {
         let mut replicas = self.policy.replicas(key, now.wall);
         if !self.round_trips.is_empty() {
             let round_trip = |node| self.round_trips.get(self.policy.data_centre(node)?).copied();
@@ -302,7 +302,7 @@ impl Verifier {
             self.suspicion.clear();
             self.liars = NodeSet::new();
         }
-        let mut suspects: SmallVec<[(u64, NodeId); 8]> =
+        let mut suspects: SmallVec<(u64, NodeId), 8> =
             replicas.iter().filter_map(|node| Some((*self.suspicion.get(node)?, *node))).collect();
         suspects.sort_unstable();
         suspects.iter().rev().take(replicas.len() - quorum).map(|(_, node)| *node).collect()

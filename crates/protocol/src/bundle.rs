@@ -146,7 +146,7 @@ pub fn join<'a>(
     }
     if version != VERSION {
         out.extend_from_slice(&(bodies.len() as u32).to_be_bytes());
-        out.extend_from_slice(&lz4_flex::compress(&bodies));
+        out.extend_from_slice(&lz4_flex::block::compress(&bodies));
     }
     (keys, Blob { kind: KIND, version, bytes: out.into() })
 }
@@ -247,7 +247,7 @@ impl<'a> Bundle<'a> {
     /// The bodies of the members, in order. Those that cannot be decompressed are empty.
     pub fn bodies(&self) -> impl Iterator<Item = &Blob> {
         let bodies = self.bodies.get_or_init(|| {
-            let plain = self.compressed.and_then(|(size, bytes)| lz4_flex::decompress(bytes, size).ok());
+            let plain = self.compressed.and_then(|(size, bytes)| lz4_flex::block::decompress(bytes, size).ok());
             let mut from = Reader(plain.as_deref().unwrap_or_default());
             self.members.iter().map(|member| member.body(from.u32_prefixed().unwrap_or(member.bytes))).collect()
         });
@@ -301,7 +301,7 @@ impl<'a> Bundle<'a> {
         let mut written: Vec<Option<Bytes>> = vec![None; data.len()];
         let mut out = vec![self.members.len() as u8];
         for (member, (own, body)) in self.key_indices().zip(self.bodies()).enumerate() {
-            let mut inputs = SmallVec::<[(Key, Bytes); 4]>::new();
+            let mut inputs = SmallVec::<(Key, Bytes), 4>::new();
             for index in own.iter().map(|index| usize::from(*index)) {
                 let key = &data[index].0;
                 // A blind bundle has no data.
@@ -342,7 +342,7 @@ fn add_writes(
     if size + execution.result.bytes.len() > MEMBER_BYTES_MAX {
         return None;
     }
-    let mut composed = SmallVec::<[(usize, Bytes); 4]>::new();
+    let mut composed = SmallVec::<(usize, Bytes), 4>::new();
     for (key, write) in execution.writes {
         let index = data.binary_search_by(|(known, _)| known.cmp(&key)).ok()?;
         let write = language.of_member(key.table, write, member);

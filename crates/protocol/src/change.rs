@@ -112,14 +112,14 @@ impl<'a> ChangeKey<'a> {
             ChangeKind::SchemaStep | ChangeKind::WholeSchema => ChangeLog::Schema,
             ChangeKind::Gap => ChangeLog::Gaps,
         };
-        let mut out = SmallVec::<[u8; 96]>::new();
+        let mut out = SmallVec::<u8, 96>::new();
         out.push(log as u8);
-        out.extend_from_slice(&change_time(self.at));
+        out.extend_from_slice_copy(&change_time(self.at));
         out.push(self.kind as u8);
-        out.extend_from_slice(&self.table.0.to_be_bytes());
+        out.extend_from_slice_copy(&self.table.0.to_be_bytes());
         out.push(self.routing.group);
-        out.extend_from_slice(&self.routing.token.0.to_be_bytes());
-        out.extend_from_slice(self.partition);
+        out.extend_from_slice_copy(&self.routing.token.0.to_be_bytes());
+        out.extend_from_slice_copy(self.partition);
         Bytes::copy_of(&out)
     }
 

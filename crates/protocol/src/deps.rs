@@ -73,7 +73,7 @@ impl DepSet {
 
     /// A set of stable ids, given sorted and unique.
     pub fn stable(ids: impl IntoIterator<Item = TxnId>) -> Self {
-        let entries: SmallVec<[Dep; 8]> = ids.into_iter().map(|id| Dep { id, unstable: false }).collect();
+        let entries: SmallVec<Dep, 8> = ids.into_iter().map(|id| Dep { id, unstable: false }).collect();
         Self::from_sorted(&entries)
     }
 
@@ -122,7 +122,7 @@ impl DepSet {
         }
         let mut mine = self.as_slice();
         let mut theirs = other.as_slice();
-        let mut merged: SmallVec<[Dep; 8]> = SmallVec::with_capacity(mine.len() + theirs.len());
+        let mut merged: SmallVec<Dep, 8> = SmallVec::with_capacity(mine.len() + theirs.len());
         while let (Some(a), Some(b)) = (mine.first(), theirs.first()) {
             if a.id <= b.id {
                 merged.push(Dep { id: a.id, unstable: a.unstable && (a.id != b.id || b.unstable) });
@@ -134,8 +134,8 @@ impl DepSet {
                 theirs = &theirs[1..];
             }
         }
-        merged.extend_from_slice(mine);
-        merged.extend_from_slice(theirs);
+        merged.extend_from_slice_copy(mine);
+        merged.extend_from_slice_copy(theirs);
         let union = Self::from_sorted(&merged);
         paranoid!(
             self.iter()
@@ -151,14 +151,14 @@ impl DepSet {
         if self.is_empty() || other.is_empty() {
             return self.clone();
         }
-        let rest: SmallVec<[Dep; 8]> = self.iter().filter(|dep| !other.contains(dep.id)).collect();
+        let rest: SmallVec<Dep, 8> = self.iter().filter(|dep| !other.contains(dep.id)).collect();
         Self::from_sorted(&rest)
     }
 
     /// A copy in which the ids selected by `mark` are unstable.
     pub fn mark_unstable(&self, mark: impl Fn(TxnId) -> bool) -> Self {
         let marked = self.iter().map(|dep| Dep { unstable: dep.unstable || mark(dep.id), ..dep });
-        Self::from_sorted(&marked.collect::<SmallVec<[Dep; 8]>>())
+        Self::from_sorted(&marked.collect::<SmallVec<Dep, 8>>())
     }
 }
 
@@ -169,7 +169,7 @@ impl DepSet {
 pub struct Deps(Option<Arc<Sets>>);
 
 /// Most transactions touch one key or two.
-type Sets = SmallVec<[(Key, DepSet); 2]>;
+type Sets = SmallVec<(Key, DepSet), 2>;
 
 impl fmt::Debug for Deps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

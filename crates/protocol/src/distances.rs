@@ -71,7 +71,7 @@ impl Distances {
 
     /// The time in which the nearest `count` of `nodes` can answer, or all of them if they are fewer.
     pub fn to_nearest(&self, nodes: &NodeSet, count: usize) -> Micros {
-        let mut times: SmallVec<[Micros; 9]> = nodes.iter().map(|node| self.to(node)).collect();
+        let mut times: SmallVec<Micros, 9> = nodes.iter().map(|node| self.to(node)).collect();
         times.sort_unstable();
         times.into_iter().take(count).next_back().unwrap_or_default()
     }

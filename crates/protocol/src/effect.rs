@@ -93,7 +93,7 @@ pub enum Effect {
         /// The version of every cell written.
         at: Timestamp,
         /// One opaque write per key.
-        writes: SmallVec<[(Key, Bytes); 2]>,
+        writes: SmallVec<(Key, Bytes), 2>,
     },
     /// Start a progress check: query the transaction's status and complete it if necessary.
     ProgressCheck(ProgressCheck),

@@ -126,7 +126,8 @@ impl Search<'_> {
 
 fn common_prefix(one: &[u8], other: &[u8]) -> usize {
     const CHUNK: usize = 256;
-    let whole = CHUNK * one.chunks_exact(CHUNK).zip(other.chunks_exact(CHUNK)).take_while(|(a, b)| a == b).count();
+    let whole =
+        CHUNK * one.as_chunks::<CHUNK>().0.iter().zip(other.as_chunks::<CHUNK>().0).take_while(|(a, b)| a == b).count();
     whole + one[whole..].iter().zip(&other[whole..]).take_while(|(a, b)| a == b).count()
 }
 

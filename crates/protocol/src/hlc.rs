@@ -293,5 +293,5 @@ fn advance(value: &AtomicU64, successor: impl Fn(u64) -> Option<u64>) -> Option<
         invariant!(next.is_none_or(|next| next > value), "the clock never repeats a value or goes back");
         next
     };
-    value.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).ok().and(next).map(Hlc)
+    value.try_update(Ordering::Relaxed, Ordering::Relaxed, update).ok().and(next).map(Hlc)
 }

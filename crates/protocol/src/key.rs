@@ -143,14 +143,13 @@ pub fn murmur3(bytes: &[u8]) -> i64 {
     let mix1 = |k: u64| k.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2);
     let mix2 = |k: u64| k.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1);
     let (mut h1, mut h2) = (0u64, 0u64);
-    let mut blocks = bytes.chunks_exact(16);
-    for block in &mut blocks {
+    let (blocks, tail) = bytes.as_chunks::<16>();
+    for block in blocks {
         let k1 = u64::from_le_bytes(block[..8].try_into().expect("eight bytes"));
         let k2 = u64::from_le_bytes(block[8..].try_into().expect("eight bytes"));
         h1 = (h1 ^ mix1(k1)).rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
         h2 = (h2 ^ mix2(k2)).rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
-    let tail = blocks.remainder();
     let fold =
         |part: &[u8]| part.iter().enumerate().fold(0u64, |k, (i, byte)| k ^ ((*byte as i8 as i64 as u64) << (8 * i)));
     if tail.len() > 8 {

@@ -49,7 +49,7 @@ pub fn prefetch<'k, V: Prefetch>(map: &KeyMap<V>, keys: impl Iterator<Item = &'k
     }
     // Comparing the keys would wait for each entry. A wrong match only loads another one.
     let index_of = |key| map.raw_entry_v1().index_from_hash(map.hasher().hash_one(key), |_| true);
-    let indices: SmallVec<[usize; 128]> = keys.take(PREFETCHED_KEYS_MAX).filter_map(index_of).collect();
+    let indices: SmallVec<usize, 128> = keys.take(PREFETCHED_KEYS_MAX).filter_map(index_of).collect();
     if indices.len() < 2 {
         return;
     }

@@ -13,7 +13,7 @@ pub struct NodeSet {
     /// A bit for each member with an id below 64.
     low: u64,
     /// The other members, ascending.
-    high: SmallVec<[NodeId; 4]>,
+    high: SmallVec<NodeId, 4>,
 }
 
 /// The bit of `node` in [`NodeSet::low`], if it has one.
@@ -27,7 +27,7 @@ impl Clone for NodeSet {
     fn clone(&self) -> Self {
         Self {
             low: self.low,
-            high: if self.high.is_empty() { SmallVec::new() } else { SmallVec::from_slice(&self.high) },
+            high: if self.high.is_empty() { SmallVec::new() } else { SmallVec::from(&self.high[..]) },
         }
     }
 }
@@ -158,7 +158,7 @@ impl PartialOrd for NodeSet {
 
 impl Serialize for NodeSet {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.iter().collect::<SmallVec<[NodeId; 8]>>().as_slice().serialize(serializer)
+        self.iter().collect::<SmallVec<NodeId, 8>>().as_slice().serialize(serializer)
     }
 }
 

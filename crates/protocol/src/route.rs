@@ -16,7 +16,7 @@ pub struct Route(Arc<RouteData>);
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct RouteData {
     #[serde(with = "few")]
-    keys: SmallVec<[Key; 2]>,
+    keys: SmallVec<Key, 2>,
     ranges: Vec<Range>,
     home: u16,
 }
@@ -34,7 +34,7 @@ impl Route {
     }
 
     /// `None` unless the keys are sorted and unique, and `home` is the index of one.
-    pub(crate) fn of_sorted(keys: SmallVec<[Key; 2]>, home: u16) -> Option<Self> {
+    pub(crate) fn of_sorted(keys: SmallVec<Key, 2>, home: u16) -> Option<Self> {
         let route = Self(Arc::new(RouteData { keys, ranges: Vec::new(), home }));
         route.is_well_formed().then_some(route)
     }

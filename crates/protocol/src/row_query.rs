@@ -43,7 +43,7 @@ pub enum RowQuery {
         /// The execution time.
         at: Timestamp,
         /// The partitions to read.
-        keys: SmallVec<[Key; 2]>,
+        keys: SmallVec<Key, 2>,
     },
     /// Find the partitions that hold rows.
     List {

@@ -376,7 +376,7 @@ pub struct VotingGroup {
     /// The number of fenced replicas in the electorate.
     pub fenced_electors: u8,
     /// The transaction's keys in these shards, sorted.
-    pub keys: SmallVec<[Key; 2]>,
+    pub keys: SmallVec<Key, 2>,
 }
 
 impl VotingGroup {

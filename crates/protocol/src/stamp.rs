@@ -33,7 +33,7 @@ pub struct Stamp {
     pub flags: u8,
     /// For each written partition, its [`partition_id`] and its encoded [`Touch`]es. Sorted by id.
     #[serde(with = "crate::few")]
-    pub partitions: SmallVec<[(u64, Bytes); 2]>,
+    pub partitions: SmallVec<(u64, Bytes), 2>,
 }
 
 impl Stamp {
@@ -53,7 +53,7 @@ impl Stamp {
         let mut touches = Vec::new();
         Touch::UNKNOWN.put(&mut touches);
         let touches = Bytes::from(touches);
-        let mut partitions: SmallVec<_> = keys.iter().map(|key| (partition_id(key), touches.clone())).collect();
+        let mut partitions: SmallVec<_, _> = keys.iter().map(|key| (partition_id(key), touches.clone())).collect();
         partitions.sort_unstable_by_key(|(id, _): &(u64, Bytes)| *id);
         Self { partitions, ..*self }
     }

@@ -374,7 +374,7 @@ impl Topology {
 }
 
 /// Most transactions have one group.
-type VotingGroups = SmallVec<[VotingGroup; 1]>;
+type VotingGroups = SmallVec<VotingGroup, 1>;
 
 fn add_groups(groups: &mut VotingGroups, shard: &Shard, epoch: Epoch, key: Option<&Key>) {
     let placement = shard.placement(epoch);

@@ -46,7 +46,7 @@ impl Claim {
             return Err(Failure::Invalid(TOO_LARGE));
         }
         let replace = |used: usize| Some(used - self.bytes + bytes).filter(|used| *used <= pool.capacity);
-        pool.used.fetch_update(Relaxed, Relaxed, replace).map_err(|_| Failure::Overloaded)?;
+        pool.used.try_update(Relaxed, Relaxed, replace).map_err(|_| Failure::Overloaded)?;
         self.bytes = bytes;
         Ok(())
     }

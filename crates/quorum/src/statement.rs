@@ -40,7 +40,7 @@ impl StatementClock {
             let is_near = last < calendar.0 + LEAD_MAX.0 || never_falls;
             if is_near { calendar.0.max(last + 1) } else { calendar.0 }
         };
-        let (Ok(last) | Err(last)) = self.last.fetch_update(Relaxed, Relaxed, |last| Some(after(last)));
+        let (Ok(last) | Err(last)) = self.last.try_update(Relaxed, Relaxed, |last| Some(after(last)));
         Micros(after(last))
     }
 }

@@ -17,7 +17,7 @@ pub(crate) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 #[derive(Clone, Debug)]
 pub(crate) enum EntryMap<V, const INLINE: usize> {
     /// Sorted by name.
-    Few(SmallVec<[(Bytes, V); INLINE]>),
+    Few(SmallVec<(Bytes, V), INLINE>),
     Many(OrdMap<Bytes, V>),
 }
 

@@ -32,7 +32,7 @@ impl HeldBudget {
 
     fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         let add = |used: usize| (used == 0 || used + bytes <= self.bytes_max).then_some(used + bytes);
-        self.used.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.used.try_update(Relaxed, Relaxed, add).ok()?;
         Some(Reservation { budget: Arc::clone(self), bytes })
     }
 }

@@ -98,7 +98,7 @@ fn put_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Returns the unescaped bytes and what follows them.
-fn take_escaped(mut rest: &[u8]) -> Option<(SmallVec<[u8; 64]>, &[u8])> {
+fn take_escaped(mut rest: &[u8]) -> Option<(SmallVec<u8, 64>, &[u8])> {
     let mut bytes = SmallVec::new();
     loop {
         let (byte, tail) = match rest {

@@ -22,7 +22,7 @@ pub(crate) fn compress(frame: &[u8], count: u32) -> Option<Vec<u8>> {
         return None;
     }
     let sizes = [count.to_be_bytes(), (messages.len() as u32).to_be_bytes()];
-    let compressed = [&[0; HEADER_LEN][..], &MARK, sizes.as_flattened(), &lz4_flex::compress(messages)].concat();
+    let compressed = [&[0; HEADER_LEN][..], &MARK, sizes.as_flattened(), &lz4_flex::block::compress(messages)].concat();
     (compressed.len() < frame.len()).then_some(compressed)
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn expand(payload: &[u8]) -> Result<(Vec<u8>, u32), BatchError> {
     let mut from = protocol::Reader(&payload[MARK.len()..]);
     let count = from.u32().ok_or(BatchError::BadCompression)?;
     let size = from.u32().map(|size| size as usize).filter(|size| SIZES.contains(size));
-    let messages = size.and_then(|size| lz4_flex::decompress(from.0, size).ok().filter(|of| of.len() == size));
+    let messages = size.and_then(|size| lz4_flex::block::decompress(from.0, size).ok().filter(|of| of.len() == size));
     Ok((messages.ok_or(BatchError::BadCompression)?, count))
 }
 

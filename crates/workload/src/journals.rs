@@ -60,5 +60,5 @@ async fn sum(nodes: &[Connection]) -> Result<Option<u64>, Error> {
         let Some(count) = count else { return Ok(None) };
         sum += count;
     }
-    Ok(Some(sum).filter(|_| !nodes.is_empty()))
+    Ok((!nodes.is_empty()).then_some(sum))
 }

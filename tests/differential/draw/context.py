@@ -4,14 +4,12 @@ import struct
 from collections.abc import Callable, Sequence
 from itertools import cycle
 from random import Random
-from typing import TypeVar
 
 from ..statement import Element, Items, Marker, Names, Node, Statement, Tag, Unset
 from .datatypes import INT, Pool, Type, brackets, compose
 from .scalars import NULL, Value
 from .tables import Column, Table
 
-T = TypeVar("T")
 RANGES = ("<", "<=", ">", ">=")
 COMPARISONS = ("=", "=", "=", "!=", "!=", *RANGES)
 
@@ -47,10 +45,10 @@ class Context:
             return True
         return False
 
-    def some(self, items: Sequence[T], most: int) -> list[T]:
+    def some[T](self, items: Sequence[T], most: int) -> list[T]:
         return self.rng.sample(items, min(len(items), self.rng.randint(1, most)))
 
-    def statement(self, draw: Callable[["Context"], Node]) -> Statement:
+    def statement(self, draw: Callable[[Context], Node]) -> Statement:
         self.binds, self.faulty = self.chance(0.35), self.chance(0.25)
         prepared = self.chance(0.8 if self.binds else 0.05)
         return Statement(draw.__name__, draw(self), prepared, page_size=self.rng.choice((0, 0, 1, 2, 5000)))

@@ -16,7 +16,7 @@ class Type:
     """A type. Only user types have `fields`, which name their `parts`."""
 
     name: str
-    parts: tuple["Type", ...] = ()
+    parts: tuple[Type, ...] = ()
     fields: tuple[str, ...] = ()
     frozen: bool = False
 

@@ -18,7 +18,7 @@ class Value:
     data: bytes | None
     json: str
     rank: tuple[object, ...] = ()
-    parts: tuple["Value", ...] = ()
+    parts: tuple[Value, ...] = ()
 
 
 NULL = Value("null", None, "null")

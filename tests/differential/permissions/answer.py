@@ -39,7 +39,7 @@ def answer(outcome: Outcome, *, warned: bool = False) -> list[str]:
     if outcome.kind != "rows":
         return [f"{outcome.kind} with warning" if warned else outcome.kind]
     columns = ", ".join(map(" ".join, outcome.columns))
-    rows = (" ".join(map(cell_text, outcome.columns, row)) for row in outcome.rows)
+    rows = (" ".join(map(cell_text, outcome.columns, row, strict=True)) for row in outcome.rows)
     shown = [row for row in rows if not HIDDEN.search(row)]
     if columns in LAYOUTS and outcome.rows and not shown:
         # LIST returns Void instead of an empty result.

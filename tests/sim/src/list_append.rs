@@ -60,7 +60,7 @@ impl Operation {
 }
 
 pub(crate) fn decode_list(bytes: &[u8]) -> Vec<u32> {
-    bytes.chunks_exact(4).map(|four| u32::from_be_bytes([four[0], four[1], four[2], four[3]])).collect()
+    bytes.as_chunks::<4>().0.iter().map(|four| u32::from_be_bytes(*four)).collect()
 }
 
 /// Decodes the read results of a transaction, or of all members of a bundle.

@@ -129,7 +129,7 @@ def fenced_node(folder: Path) -> None:
             try:
                 session.execute(insert, [bytes(256 << 10)])
             # The fencing can also invalidate a transaction, which has no effect then.
-            except (OverloadedErrorMessage, Unavailable):
+            except OverloadedErrorMessage, Unavailable:
                 return False
             return True
 

@@ -218,7 +218,7 @@ pub(super) fn put(
         put_name(out, name);
         let has_elements = content.clone().next().is_some();
         let value = ty.join(content.clone().map(|(path, key, value, _)| (path, key, value)));
-        ty.put_exact_json(out, Some(&value[..]).filter(|_| has_elements));
+        ty.put_exact_json(out, has_elements.then_some(&value[..]));
         if matches!(ty, Type::List(_)) && has_elements {
             begin_member(&mut members.positions, name);
             members.positions.push('[');

@@ -169,7 +169,7 @@ impl Admission {
     /// Admits a request of the connection that owns `outbox`; returns `None` if the port is at its limit.
     pub(crate) fn enter(&self, outbox: &Rc<Outbox>) -> Option<Permit> {
         let enter = |count| (count < self.in_flight_max.get()).then_some(count + 1);
-        self.in_flight.requests.fetch_update(Ordering::Relaxed, Ordering::Relaxed, enter).ok()?;
+        self.in_flight.requests.try_update(Ordering::Relaxed, Ordering::Relaxed, enter).ok()?;
         outbox.enter();
         Some(Permit {
             in_flight: Rc::clone(&self.in_flight),
@@ -204,7 +204,7 @@ impl Permit {
         // The first request is admitted whatever its size, or it could never run.
         let add = |held: usize| (held == 0 || held + weight.bytes <= bytes_max).then_some(held + weight.bytes);
         let is_counted = weight.bytes >= COUNTED_BYTES_MIN;
-        if is_counted && self.in_flight.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+        if is_counted && self.in_flight.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
             return false;
         }
         self.weight = weight;

@@ -37,7 +37,7 @@ impl Holding {
         };
         let fits = match self.reserved {
             Some(reserved) => bytes <= reserved,
-            None => group.held_rows.fetch_update(Relaxed, Relaxed, replace).is_ok(),
+            None => group.held_rows.try_update(Relaxed, Relaxed, replace).is_ok(),
         };
         if fits {
             self.bytes.set(bytes)

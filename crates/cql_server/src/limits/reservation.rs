@@ -141,7 +141,7 @@ impl Origin {
         }
         Allowance::Small.grant(&mut txn.body);
         // This copy needs no allocation.
-        let keys: SmallVec<[Key; 4]> = txn.keys.iter().cloned().collect();
+        let keys: SmallVec<Key, 4> = txn.keys.iter().cloned().collect();
         let again = NewTxn { keys: Vec::new(), body: txn.body.clone(), stamp: txn.stamp.clone(), ..txn };
         let server = Rc::clone(&self.server);
         let conclude = move |answer, txn_trace| {

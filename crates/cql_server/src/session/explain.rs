@@ -38,7 +38,7 @@ impl Attempt<'_> {
             return Ok(());
         }
         if let Some(since) = self.session.split_explain.take().filter(|since| since.elapsed() < SPLIT_WAIT) {
-            self.session.split_explain = Some(since).filter(|_| !cql_txn::ends_block(text));
+            self.session.split_explain = (!cql_txn::ends_block(text)).then_some(since);
         } else if cql_txn::explains_block(text) && !cql_txn::ends_block(text) {
             self.session.split_explain = Some(Instant::now());
         } else {

@@ -80,7 +80,7 @@ impl SlowCounter {
         let number = self.count.fetch_add(1, Relaxed) + 1;
         let now_us = now.saturating_duration_since(self.started).as_micros() as u64;
         let postpone = |due| (now_us >= due).then_some(now_us + LOG_INTERVAL_US);
-        if self.next_line_at.fetch_update(Relaxed, Relaxed, postpone).is_err() {
+        if self.next_line_at.try_update(Relaxed, Relaxed, postpone).is_err() {
             return (number, None);
         }
         (number, Some(number.saturating_sub(self.last_logged.swap(number, Relaxed) + 1)))

@@ -55,8 +55,10 @@ fn timestamp(value: &[u8], options: &Options) -> Result<String, String> {
     let milliseconds = cql_value::integer(value);
     match (options.datetime_format.as_deref(), jiff::Timestamp::from_millisecond(milliseconds)) {
         (Some(MILLISECONDS), _) => Ok(milliseconds.to_string()),
-        (Some(format), Ok(instant)) => strtime::format(format.replace("%f", "%3f"), &instant.to_zoned(TimeZone::UTC))
-            .map_err(|error| format!("DATETIMEFORMAT: {error}")),
+        (Some(format), Ok(instant)) => {
+            strtime::format(format.replace("%f", "%3f"), &instant.to_zoned_datetime(TimeZone::UTC))
+                .map_err(|error| format!("DATETIMEFORMAT: {error}"))
+        }
         _ => Shown.scalar(&Type::Timestamp, value),
     }
 }

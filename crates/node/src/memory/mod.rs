@@ -13,43 +13,27 @@ pub mod host;
 mod medium;
 
 use libmimalloc_sys::{
-    _mi_option_last, mi_collect, mi_malloc, mi_option_set_default, mi_option_t, mi_realloc, mi_zalloc,
+    mi_collect, mi_option_allow_thp, mi_option_arena_purge_min_size, mi_option_purge_delay, mi_option_set_default,
+    mi_option_t,
 };
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::c_long;
 
 /// The system allocator costs about a sixth of a transaction's instructions, so the binary uses mimalloc.
-///
-/// Uses mimalloc's plain allocation functions where they suffice. [`MiMalloc`] always calls the aligned ones, which
-/// take a slow path for about a quarter of the blocks.
 pub struct Allocator;
 
-/// Whether mimalloc's natural alignment (`MI_MAX_ALIGN_SIZE` in `mimalloc.h`) satisfies `layout`.
-const fn is_aligned_anyway(layout: Layout) -> bool {
-    layout.align() <= 16 && layout.align() <= layout.size()
-}
-
 // SAFETY: the size of a block decides whether the system or mimalloc owns it, and `realloc` moves it if that changes.
-// mimalloc can free or resize a block from any of its allocation functions.
 #[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if medium::has(layout) {
-            unsafe { System.alloc(layout) }
-        } else if is_aligned_anyway(layout) {
-            unsafe { mi_malloc(layout.size()).cast() }
-        } else {
-            unsafe { MiMalloc.alloc(layout) }
-        }
+        if medium::has(layout) { unsafe { System.alloc(layout) } } else { unsafe { MiMalloc.alloc(layout) } }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         if medium::has(layout) {
             unsafe { System.alloc_zeroed(layout) }
-        } else if is_aligned_anyway(layout) {
-            unsafe { mi_zalloc(layout.size()).cast() }
         } else {
             unsafe { MiMalloc.alloc_zeroed(layout) }
         }
@@ -77,30 +61,24 @@ unsafe impl GlobalAlloc for Allocator {
                 }
             }
             moved
-        } else if is_aligned_anyway(new) {
-            unsafe { mi_realloc(pointer.cast(), size).cast() }
         } else {
             unsafe { MiMalloc.realloc(pointer, layout, size) }
         }
     }
 }
 
-/// Option: milliseconds before free memory is returned to the operating system.
-const PURGE_DELAY: mi_option_t = 15;
+/// How long free memory is kept before it is returned to the operating system.
 const PURGE_DELAY_MS: c_long = 60_000;
-/// Option: with the value 2, memory is returned only in whole huge pages.
-const ALLOW_THP: mi_option_t = 43;
-/// Option: the smallest piece of memory that is returned, in KiB.
-const MINIMAL_PURGE_SIZE: mi_option_t = 44;
-/// The crate does not export these option numbers. They match `mimalloc.h` as long as the number of options is
-/// unchanged.
-const _: () = assert!(_mi_option_last == 47, "mimalloc's options changed; check the numbers against mimalloc.h");
+/// The value of `allow_thp` with which memory is returned only in whole huge pages.
+const WHOLE_HUGE_PAGES: c_long = 2;
+/// The smallest piece of memory that is returned without huge pages.
+const SMALL_PURGE_KIB: c_long = 64;
 
 /// Sets the allocator's defaults. Call it first in `main`. `MIMALLOC_PURGE_DELAY` and `MIMALLOC_ALLOW_THP` override
 /// them.
 pub fn keep_pages_whole() {
-    set_default(PURGE_DELAY, PURGE_DELAY_MS);
-    set_default(ALLOW_THP, 2);
+    set_default(mi_option_purge_delay, PURGE_DELAY_MS);
+    set_default(mi_option_allow_thp, WHOLE_HUGE_PAGES);
     medium::tune();
 }
 
@@ -114,7 +92,7 @@ fn set_default(option: mi_option_t, value: c_long) {
 /// Takes no further huge pages. One small block keeps all of its huge page resident, which can double a node's memory.
 #[cfg_attr(target_os = "linux", expect(unsafe_code, reason = "prctl is only available through FFI"))]
 fn use_small_pages() {
-    set_default(MINIMAL_PURGE_SIZE, 64);
+    set_default(mi_option_arena_purge_min_size, SMALL_PURGE_KIB);
     #[cfg(target_os = "linux")]
     {
         let [yes, unused]: [c_long; 2] = [1, 0];
@@ -129,7 +107,7 @@ fn release_at_once(is_on: bool) {
         // Without a delay, mimalloc no longer looks at what it has put aside.
         release_free_memory();
     }
-    set_default(PURGE_DELAY, if is_on { 0 } else { PURGE_DELAY_MS });
+    set_default(mi_option_purge_delay, if is_on { 0 } else { PURGE_DELAY_MS });
 }
 
 /// Returns the free pages of all threads to the operating system without the usual delay.

@@ -45,7 +45,7 @@ impl Capacity {
     fn change(&self, by: impl Fn(usize) -> usize) {
         let counted = |slots| (slots != usize::MAX).then(|| by(slots));
         // The update is skipped while the capacity is unlimited.
-        let _ = self.slots.fetch_update(Ordering::Relaxed, Ordering::Relaxed, counted);
+        let _ = self.slots.try_update(Ordering::Relaxed, Ordering::Relaxed, counted);
     }
 
     pub(crate) fn is_used_up(&self) -> bool {

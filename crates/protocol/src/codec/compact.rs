@@ -38,7 +38,7 @@ use crate::{
     Ballot, Blob, Bytes, CommandDiff, Dep, DepSet, Deps, DepsKnown, Durability, Hlc, Key, NodeId, NodeSet, Outcome,
     Route, Scope, Status, TableId, Timestamp, Token, Txn, TxnId,
 };
-use smallvec::{Array, SmallVec};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// How many keys a later occurrence can refer to.
@@ -49,7 +49,7 @@ const DEPS_MAX: usize = 64;
 
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
-    keys: SmallVec<[&'a Key; KNOWN_KEYS_MAX]>,
+    keys: SmallVec<&'a Key, KNOWN_KEYS_MAX>,
     /// The time that need not be written.
     own_time: Timestamp,
     /// Present from version 3 on.
@@ -59,7 +59,7 @@ struct Writer<'a> {
 
 struct Decoder<'a> {
     rest: Reader<'a>,
-    keys: SmallVec<[Key; KNOWN_KEYS_MAX]>,
+    keys: SmallVec<Key, KNOWN_KEYS_MAX>,
     own_time: Timestamp,
     packing: Option<packed::Packing>,
     is_terse: bool,
@@ -151,7 +151,7 @@ impl<'a> Decoder<'a> {
         None
     }
 
-    fn few<A: Array<Item: Field>>(&mut self, item_min: usize) -> Option<SmallVec<A>> {
+    fn few<T: Field, const INLINE: usize>(&mut self, item_min: usize) -> Option<SmallVec<T, INLINE>> {
         let count = self.count(item_min)?;
         let mut items = SmallVec::with_capacity(count);
         for _ in 0..count {
@@ -253,12 +253,12 @@ field!(Timestamp, |time, to| to.time_unless(to.own_time, *time), |from| from.tim
 field!(Ballot, |ballot, to| to.time_unless(Timestamp::NONE, ballot.as_timestamp()), |from| {
     from.time_unless(Timestamp::NONE).map(Self::from_timestamp)
 });
-field!(Arc<[TxnId]>, |ids, to| to.list(ids), |from| from.few::<[TxnId; 16]>(2).map(|ids| ids[..].into()));
+field!(Arc<[TxnId]>, |ids, to| to.list(ids), |from| from.few::<TxnId, 16>(2).map(|ids| ids[..].into()));
 field!(Arc<Outcome>, |outcome, to| Outcome::put(outcome, to), |from| Outcome::take(from).map(Self::new));
 field!(Arc<IndexedDeps>, |deps, to| IndexedDeps::put(deps, to), |from| IndexedDeps::take(from).map(Self::new));
 field!(Arc<Parts>, |parts, to| parts.data.put(to).and_then(|()| parts.applied.put(to)), |from| {
     // A key that has been written out before takes one byte.
-    Some(Self::new(Parts { data: Field::take(from)?, applied: from.few::<[Key; 0]>(1)?.into_vec() }))
+    Some(Self::new(Parts { data: Field::take(from)?, applied: from.few::<Key, 0>(1)?.into_vec() }))
 });
 field!(
     NodeSet,
@@ -266,7 +266,7 @@ field!(
         to.count(nodes.len())?;
         nodes.iter().try_for_each(|node| to.raw(node.0.to_be_bytes()))
     },
-    |from| from.few::<[NodeId; 4]>(4).map(Self::from_iter)
+    |from| from.few::<NodeId, 4>(4).map(Self::from_iter)
 );
 field!(Arc<Vec<Excerpt>>, |excerpts, to| to.list(excerpts), |from| Field::take(from).map(Self::new));
 field!(
@@ -286,7 +286,7 @@ field!(
     }
 );
 field!(DepSet, |set, to| to.list(set.as_slice()), |from| {
-    let deps = from.few::<[Dep; 4]>(packed::DEP_BYTES_MIN)?;
+    let deps = from.few::<Dep, 4>(packed::DEP_BYTES_MIN)?;
     deps.is_sorted_by(|one, next| one.id < next.id).then(|| Self::from_sorted(&deps))
 });
 
@@ -332,7 +332,7 @@ field!(
 );
 
 field!(Deps, |deps, to| if deps.ids().nth(to.deps_max()).is_some() { None } else { to.list(deps.sets()) }, |from| {
-    let sets: SmallVec<[(Key, DepSet); 2]> = from.few(2)?;
+    let sets: SmallVec<(Key, DepSet), 2> = from.few(2)?;
     sets.is_sorted_by(|one, next| one.0 < next.0).then(|| Self::from_sorted(sets))
 });
 
@@ -353,7 +353,7 @@ impl<T: Field> Field for Vec<T> {
     }
 
     fn take(from: &mut Decoder<'_>) -> Option<Self> {
-        from.few::<[T; 0]>(2).map(SmallVec::into_vec)
+        from.few::<T, 0>(2).map(SmallVec::into_vec)
     }
 }
 

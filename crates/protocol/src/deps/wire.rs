@@ -42,8 +42,8 @@ impl Serialize for PackedSet<'_> {
 
 impl Deps {
     /// Every id once, sorted.
-    fn sorted_ids(&self) -> SmallVec<[TxnId; 8]> {
-        let mut ids: SmallVec<[TxnId; 8]> = self.ids().collect();
+    fn sorted_ids(&self) -> SmallVec<TxnId, 8> {
+        let mut ids: SmallVec<TxnId, 8> = self.ids().collect();
         if self.sets().len() > 1 {
             ids.sort_unstable();
             ids.dedup();
@@ -56,9 +56,9 @@ impl Serialize for Deps {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let ids = self.sorted_ids();
         paranoid!(ids.is_sorted_by(|one, next| one < next), "the decoder accepts only sorted, unique ids");
-        let mut bytes: SmallVec<[u8; 8 * TIMESTAMP_BYTES]> = SmallVec::new();
+        let mut bytes: SmallVec<u8, { 8 * TIMESTAMP_BYTES }> = SmallVec::new();
         for id in &ids {
-            bytes.extend_from_slice(&id.to_bytes());
+            bytes.extend_from_slice_copy(&id.to_bytes());
         }
         let mut encoded = serializer.serialize_struct("Encoded", 3)?;
         encoded.serialize_field("keys", &Keys(self))?;
@@ -170,7 +170,7 @@ impl<'de> Visitor<'de> for SetOf<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<DepSet, A::Error> {
-        let mut entries: SmallVec<[Dep; 6]> = SmallVec::new();
+        let mut entries: SmallVec<Dep, 6> = SmallVec::new();
         while let Some(packed) = from.next_element::<u32>()? {
             let id =
                 *self.0.get(packed as usize >> 1).ok_or_else(|| A::Error::custom("deps: id index out of range"))?;
@@ -183,15 +183,12 @@ impl<'de> Visitor<'de> for SetOf<'_> {
     }
 }
 
-fn decode_ids(bytes: &[u8]) -> Result<SmallVec<[TxnId; 8]>, &'static str> {
-    let chunks = bytes.chunks_exact(TIMESTAMP_BYTES);
-    if !chunks.remainder().is_empty() {
+fn decode_ids(bytes: &[u8]) -> Result<SmallVec<TxnId, 8>, &'static str> {
+    let (chunks, rest) = bytes.as_chunks::<TIMESTAMP_BYTES>();
+    if !rest.is_empty() {
         return Err("deps: length of the ids is not a multiple of 20");
     }
-    let id = |chunk: &[u8]| {
-        let timestamp = Timestamp::from_bytes(chunk.try_into().expect("chunks of 20")).ok()?;
-        TxnId::from_timestamp(timestamp)
-    };
-    let ids: SmallVec<[TxnId; 8]> = chunks.map(id).collect::<Option<_>>().ok_or("deps: invalid transaction id")?;
+    let id = |chunk: &[u8; TIMESTAMP_BYTES]| TxnId::from_timestamp(Timestamp::from_bytes(chunk).ok()?);
+    let ids: SmallVec<TxnId, 8> = chunks.iter().map(id).collect::<Option<_>>().ok_or("deps: invalid transaction id")?;
     if ids.is_sorted_by(|one, next| one < next) { Ok(ids) } else { Err("deps: ids not sorted and unique") }
 }

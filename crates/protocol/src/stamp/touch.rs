@@ -160,7 +160,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 #[derive(Debug)]
 pub struct Touches<'a> {
     /// Sorted by their keys.
-    rows: SmallVec<[Touch<'a>; 2]>,
+    rows: SmallVec<Touch<'a>, 2>,
     ranges: Vec<Touch<'a>>,
 }
 

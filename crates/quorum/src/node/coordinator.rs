@@ -38,7 +38,7 @@ const AVOIDANCE: Micros = Micros::from_secs(1);
 const DROPPED: &str = "the hardened table was dropped";
 
 /// Replicas, in the order in which they are preferred.
-pub(super) type ReplicaOrder = SmallVec<[NodeId; 8]>;
+pub(super) type ReplicaOrder = SmallVec<NodeId, 8>;
 
 pub(super) enum Operation {
     Write(Writing),

@@ -9,10 +9,10 @@ use super::coordinator::ReplicaOrder;
 use protocol::{NodeId, NodeSet};
 use quorum_protocol::Consistency;
 use quorum_protocol::hardened::Mutant;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// Sets of replicas, each with the number of them that must answer.
-pub(super) type Demands = SmallVec<[(NodeSet, usize); 1]>;
+pub(super) type Demands = SmallVec<(NodeSet, usize), 1>;
 
 fn common(one: &NodeSet, other: &NodeSet) -> NodeSet {
     one.iter().filter(|node| other.contains(*node)).collect()
@@ -54,7 +54,7 @@ impl Context {
             && let Some(local) = self.local_replicas(group, replicas)
         {
             let counted = if self.crypto.has(Mutant::RemoteReplicaCounts) { replicas } else { &local };
-            return Ok(smallvec![(counted.clone(), required(&local)?)]);
+            return Ok([(counted.clone(), required(&local)?)].into());
         }
         let mut demands = Demands::new();
         if level == Consistency::EACH_QUORUM && self.counts_data_centres(group) {

@@ -10,7 +10,6 @@ use super::levels::Demands;
 use protocol::{Epoch, Key, NodeSet, Placement};
 use quorum_protocol::Consistency;
 use quorum_protocol::hardened::Mutant;
-use smallvec::smallvec;
 
 pub(super) struct Quorums {
     /// The nodes that get the write.
@@ -33,11 +32,11 @@ pub(super) struct Shortfall {
 impl Quorums {
     /// `needed` of the `replicas` besides those in `avoid`.
     pub(super) fn among(replicas: NodeSet, needed: usize, avoid: &NodeSet) -> Self {
-        Self { sets: smallvec![(replicas.without(avoid), needed)], replicas, basis: None, majorities: 0 }
+        Self { sets: [(replicas.without(avoid), needed)].into(), replicas, basis: None, majorities: 0 }
     }
 
     pub(super) fn all(replicas: NodeSet) -> Self {
-        Self { sets: smallvec![(replicas.clone(), replicas.len())], replicas, basis: None, majorities: 0 }
+        Self { sets: [(replicas.clone(), replicas.len())].into(), replicas, basis: None, majorities: 0 }
     }
 
     /// For a write to a quorum table.
@@ -69,7 +68,7 @@ impl Quorums {
         if !context.crypto.has(Mutant::CommitBelowMajority) {
             let majorities = Self::of_write(context, key, Consistency::QUORUM)?.sets;
             quorums.majorities = majorities.len();
-            quorums.sets.insert_many(0, majorities);
+            quorums.sets.splice(..0, majorities);
         }
         Ok(quorums)
     }

@@ -21,13 +21,13 @@ impl Bounds<'_> {
 }
 
 /// A step function: from each key on, the highest rank of the deletions that cover it.
-pub(super) struct Coverage<'a, R>(SmallVec<[(&'a [u8], Option<R>); 1]>);
+pub(super) struct Coverage<'a, R>(SmallVec<(&'a [u8], Option<R>), 1>);
 
 impl<'a, R: Ord + Copy> Coverage<'a, R> {
     pub(super) fn of(deletions: impl Iterator<Item = (Bounds<'a>, R)>) -> Self {
-        let mut deletions: SmallVec<[(Bounds<'a>, R); 1]> = deletions.collect();
+        let mut deletions: SmallVec<(Bounds<'a>, R), 1> = deletions.collect();
         if let [(Bounds { start, end: None }, rank)] = deletions[..] {
-            return Self(smallvec::smallvec![(start, Some(rank))]);
+            return Self([(start, Some(rank))].into());
         }
         deletions.sort_unstable();
         let mut keys = Vec::from_iter(deletions.iter().flat_map(|(of, _)| [Some(of.start), of.end]).flatten());

@@ -265,8 +265,8 @@ impl Crypto {
     }
 
     /// The bytes that a statement's proof covers. A seal covers those of an empty statement, in another domain.
-    fn message(&self, direction: Direction, request: &Digest, statement: &Statement) -> SmallVec<[u8; 112]> {
-        let mut out = SmallVec::from_buf([0; 112]);
+    fn message(&self, direction: Direction, request: &Digest, statement: &Statement) -> SmallVec<u8, 112> {
+        let mut out = SmallVec::inline([0; 112]);
         if !self.has(Mutant::DomainTagDropped) {
             out[..9].copy_from_slice([b"AHC1.seal", b"AHC1.stmt"][direction as usize]);
         }

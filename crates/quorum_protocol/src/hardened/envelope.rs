@@ -270,7 +270,7 @@ pub(crate) fn weight(value: &[u8]) -> usize {
     envelopes(value).map(|of| of.body.len() + PROOF_WEIGHT).sum()
 }
 
-type Sorted<'a> = SmallVec<[Envelope<'a>; 16]>;
+type Sorted<'a> = SmallVec<Envelope<'a>, 16>;
 
 /// The envelopes of both entries that hold a winning cell, or the newest deletion of some row.
 pub fn merge(one: &[u8], other: &[u8]) -> Option<Bytes> {
@@ -307,8 +307,8 @@ fn sorted<'a>(one: &'a [u8], other: &'a [u8]) -> Sorted<'a> {
 
 /// A countersigned write wins the tie with its original: for a cell because its client id is the lowest.
 fn survivors<'a>(all: &[Envelope<'a>]) -> Option<Sorted<'a>> {
-    let bodies: SmallVec<[Body<'a>; 16]> = all.iter().map(Envelope::open).collect::<Option<_>>()?;
-    let mut is_kept: SmallVec<[bool; 16]> = smallvec::smallvec![false; all.len()];
+    let bodies: SmallVec<Body<'a>, 16> = all.iter().map(Envelope::open).collect::<Option<_>>()?;
+    let mut is_kept: SmallVec<bool, 16> = smallvec::from_elem(false, all.len());
     let ranked = |(of, index): (&Body<'a>, usize)| {
         Some((of.bounds()?, (of.timestamp, of.form == DELETION, of.client == CUSTODIAN, index)))
     };
@@ -318,7 +318,7 @@ fn survivors<'a>(all: &[Envelope<'a>]) -> Option<Sorted<'a>> {
     }
     let deleted = deletions.at(&[]).map(|(timestamp, ..)| timestamp);
     let survivors = bodies.iter().zip(0..).filter(|(of, _)| Some(of.timestamp) > deleted);
-    let mut cells: SmallVec<[(CellChange<'_>, usize); 24]> =
+    let mut cells: SmallVec<(CellChange<'_>, usize), 24> =
         survivors.flat_map(|(of, index)| of.cells().map(move |cell| (cell, index))).collect();
     // A clearing wins the tie with an equal tombstone, so that a purge never removes a write but leaves one that it displaced.
     cells.sort_unstable_by(|(a, one), (b, other)| {

@@ -530,9 +530,9 @@ impl Policy {
 
     /// The valid members that replicate `key`. The first is its preferred proxy: replicas that get a partition's reads
     /// and writes from one proxy see them in one order, and so agree.
-    pub fn replicas(&self, key: &Key, wall: Micros) -> SmallVec<[NodeId; 8]> {
+    pub fn replicas(&self, key: &Key, wall: Micros) -> SmallVec<NodeId, 8> {
         let all = self.topology.shard_of(key.routing).into_iter().flat_map(|shard| shard.nodes().iter());
-        let mut replicas: SmallVec<[NodeId; 8]> = all.filter(|node| self.is_member(*node, wall)).collect();
+        let mut replicas: SmallVec<NodeId, 8> = all.filter(|node| self.is_member(*node, wall)).collect();
         let first = (key.routing.token.0.cast_unsigned() >> 8).checked_rem(replicas.len() as u64).unwrap_or(0);
         replicas.rotate_left(first as usize);
         replicas

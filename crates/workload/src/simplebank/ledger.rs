@@ -118,7 +118,7 @@ impl Ledger {
     /// Whether the checking balances of customers 2i and 2i+1 still have their initial sum.
     pub(crate) fn preserves_pair_sums(&self) -> bool {
         !self.begun_late
-            && self.entries.chunks_exact(2).all(|pair| {
+            && self.entries.as_chunks::<2>().0.iter().all(|pair| {
                 let ([first, first_down, first_up], [second, second_down, second_up]) =
                     (pair[0].checking.numbers(), pair[1].checking.numbers());
                 first + second == 0 && first_down + second_up == 0 && first_up + second_down == 0

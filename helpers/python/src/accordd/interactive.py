@@ -19,7 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from cassandra import (
     FunctionFailure,
@@ -35,7 +35,6 @@ from cassandra.policies import FallthroughRetryPolicy
 from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
 from cassandra.query import SimpleStatement
 
-T = TypeVar("T")
 STATE = "accord.transaction"
 # It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
 COMMIT_RETRY_S = 30
@@ -156,7 +155,7 @@ class Transaction:
                     raise UnknownOutcomeError("the transaction may have committed") from error
 
 
-def transact(session: Session, body: Callable[[Transaction], T], attempts: int = 32) -> T:
+def transact[T](session: Session, body: Callable[[Transaction], T], attempts: int = 32) -> T:
     """Runs `body` and commits, unless it raises. Runs it again after a conflict or a transient failure."""
     attempt = 1
     while True:

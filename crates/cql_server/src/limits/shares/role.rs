@@ -87,12 +87,12 @@ impl RoleLoad {
             let used_until = used_until.max(now_ns) + SECOND_NS / u64::from(per_second.get());
             (used_until <= now_ns + SECOND_NS).then_some(used_until)
         };
-        self.rate_used_until.fetch_update(Relaxed, Relaxed, take).is_ok()
+        self.rate_used_until.try_update(Relaxed, Relaxed, take).is_ok()
     }
 
     fn take_slot(&self) -> bool {
         let share = self.share.load(SeqCst);
-        self.running.fetch_update(SeqCst, SeqCst, |count| (count < share).then_some(count + 1)).is_ok()
+        self.running.try_update(SeqCst, SeqCst, |count| (count < share).then_some(count + 1)).is_ok()
     }
 
     /// Passes the free slots to the oldest waiting requests.
@@ -136,7 +136,7 @@ impl Usage {
     pub(crate) fn begin(load: &LocalLoad, limits: &RoleLimits, now: Instant) -> Result<Self, Exceeded> {
         let most = limits.requests_in_flight.unwrap_or(NonZeroU32::MAX);
         let enter = |count: usize| (count < most.get() as usize).then_some(count + 1);
-        load.in_flight.fetch_update(Relaxed, Relaxed, enter).map_err(|_| Exceeded::InFlight(most))?;
+        load.in_flight.try_update(Relaxed, Relaxed, enter).map_err(|_| Exceeded::InFlight(most))?;
         let usage = Self { load: Rc::clone(load), slot: Slot::None };
         match limits.requests_per_second {
             Some(rate) if !load.take_rate(rate, now) => Err(Exceeded::Rate(rate)),

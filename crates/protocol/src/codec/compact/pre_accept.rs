@@ -38,7 +38,7 @@ impl Field for PreAccept {
             coordinator_deps: Field::take(from)?,
             readers: terse::take_added(from)?,
             is_contended: false,
-            stamps: if flags & HAS_STAMPS != 0 { from.few::<[_; 0]>(39)?.into_vec() } else { Vec::new() },
+            stamps: if flags & HAS_STAMPS != 0 { from.few::<_, 0>(39)?.into_vec() } else { Vec::new() },
         })
     }
 }

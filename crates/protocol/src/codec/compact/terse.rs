@@ -52,7 +52,7 @@ pub(super) fn take_body(from: &mut Decoder<'_>) -> Option<Blob> {
     let (bytes, ()) = Bytes::filled_by(1 + keys.len() * KEY_BYTES + rest.len(), |bytes| {
         bytes[0] = count;
         let (names, members) = bytes[1..].split_at_mut(keys.len() * KEY_BYTES);
-        for (name, key) in names.chunks_exact_mut(KEY_BYTES).zip(keys) {
+        for (name, key) in names.as_chunks_mut::<KEY_BYTES>().0.iter_mut().zip(keys) {
             name.copy_from_slice(&bundle::name_of(key));
         }
         members.copy_from_slice(rest);
