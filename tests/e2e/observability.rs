@@ -14,10 +14,11 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 23] = [
+const TABLES: [&str; 24] = [
     "auth_caches",
     "blocked_by",
     "caches",
+    "columns",
     "evidence",
     "health",
     "journal",

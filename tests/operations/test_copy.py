@@ -65,14 +65,31 @@ SAME_ROWS: list[str | bytes] = [
     "sep=;\n" + separated(";"),
     "Goods of 2024,,,\nby ann\n\n" + PLAIN,
     PLAIN.replace('""', '\\"'),
+    separated(";").replace("1234.5", "1.234,5"),
+    separated(";").replace("1234.5", "1234,50").partition("\n")[2],
+    *(PLAIN.replace("1234.5", price) for price in ["1\u202f234.5", '"1,234.50"', '"1234,5"']),
+    *(
+        PLAIN.replace("2024-03-04", first).replace("2024-12-25", second)
+        for first, second in [
+            ("2024/03/04", "2024/12/25"),
+            ("4 Mar 2024", "25 Dec 2024"),
+            ("04.03.2024", "25.12.2024"),
+            ("3/4/2024", "12/25/2024"),
+            ("04/03/2024", "25/12/2024"),
+            ('"March 4, 2024"', '"December 25, 2024"'),
+        ]
+    ),
+    "," + PLAIN.replace("\n1,", "\n0,1,").replace("\n2,", "\n1,2,"),
+    '1\tCafé\t2024-03-04\t1234.5\n2\ta "b", c\t2024-12-25\t\\N\n',
     'Unit Price ,SOLD,note,Name,ID\n"1.2345E3", 2024-03-04,x,Café,1.0\n"",2024-12-25,y,"a ""b"", c",2\n',
 ]
 # A file, what the error names, and the options with which the file gives ROWS.
 AMBIGUOUS: list[tuple[str | bytes, str, str | None]] = [
     (PLAIN.encode("cp1252"), "invalid UTF-8.*ENCODING", "ENCODING = 'latin-1'"),
     (PLAIN.encode("utf-16-le"), "ENCODING", "ENCODING = 'utf-16le'"),
-    (separated(";").replace("1234.5", "1.234,5"), "line 2 with DECIMALSEP", "DECIMALSEP = ',' AND THOUSANDSSEP = '.'"),
-    (PLAIN.replace("1234.5", "1\u202f234.5"), "THOUSANDSSEP", "THOUSANDSSEP = ' '"),
+    (PLAIN.replace("1234.5", '"1,234"'), "line 2.*DECIMALSEP", None),
+    (PLAIN.replace("2024-03-04", "13/3/2024").replace("2024-12-25", "12/25/2024"), "DATETIMEFORMAT", None),
+    (PLAIN.replace("\n1,", '\n"1,000",'), "THOUSANDSSEP", None),
     (PLAIN.replace("2024-03-04", "4/3/2024"), "DATETIMEFORMAT", "DATETIMEFORMAT = '%d/%m/%Y %H:%M'"),
     (PLAIN.replace("2024-03-04", "20240304"), "serial number", "DATETIMEFORMAT = '%Y%m%d'"),
     (PLAIN.replace(",\n", ",\\N\n"), "line 3.*NULL", "NULL = '\\N'"),
@@ -103,7 +120,7 @@ READINGS: list[tuple[str, str, str, str, str, list[list[object]]]] = [
     (PRICES, "desk;1 199,00\n", "DECIMALSEP = ','", "DELIMITER", "';' AND THOUSANDSSEP = ' '", [["desk", 1199]]),
     (PRICES, "lamp;1.250\n", "", "DECIMALSEP", "',' AND THOUSANDSSEP = '.'", [["lamp", 1250]]),
     (PAIRS, "Smith, John\tLeeds\n", "", "DELIMITER", "'\\t'", [["Smith, John", "Leeds"]]),
-    (NOTES, POSTGRES, "", "ESCAPE", "'postgresql'", [[1, None], [2, ""], [3, "a\nb\\"], [4, '"q'], [5, "\\N"]]),
+    (NOTES, '1,"a,\\\\n"\n', "", "ESCAPE", "'\"'", [[1, "a,\\\\n"]]),
     (NOTES, '1\t"a"\n2\tb\n', "", "ESCAPE", "'postgresql'", [[1, '"a"'], [2, "b"]]),
     (NOTES, '1\t"a"\n2\tb\n', "", "ESCAPE", "'\"'", [[1, "a"], [2, "b"]]),
     (NOTES, "1\t\\N\n", "DELIMITER = '\\t'", "ESCAPE", "'postgresql'", [[1, None]]),
@@ -133,6 +150,12 @@ ONE_READING: list[tuple[str, str, str, list[list[object]]]] = [
     (NOTES, "1;C:\\dir\n", "", [[1, "C:\\dir"]]),
     (NOTES, '1,"5"" nail"\n', "", [[1, '5" nail']]),
     (NOTES, "1,a;b|c\n", "", [[1, "a;b|c"]]),
+    (NOTES, POSTGRES, "", [[1, None], [2, ""], [3, "a\nb\\"], [4, '"q'], [5, "\\N"]]),
+    (NOTES, "1\t\\N", "", [[1, None]]),
+    (NOTES, '1,"The Baker\\\'s Dog"\n', "ESCAPE = '\\'", [[1, "The Baker's Dog"]]),
+    (USERS, "name,email\r\nAnn,a@x.org\r\n", "", [["a@x.org", "Ann"]]),
+    ("id int PRIMARY KEY, name text, age int", "1,Ann,30\n", "", [[1, 30, "Ann"]]),
+    ("id int PRIMARY KEY, at timestamp", "1,12/31/2024 1:05 PM\n", "", [[1, "2024-12-31 13:05:00.000+0000"]]),
     (NOTES, "1,café\n", "ENCODING = 'ascii'", [[1, "café"]]),
     # COPY TO of every release writes these.
     ("id int PRIMARY KEY, a text, b text", "1,a,b\n", "", [[1, "a", "b"]]),
@@ -201,13 +224,69 @@ class FilesTest(unittest.TestCase):
         unbroken = self.filled(1)
         text = VALUES["text"][0].replace("\n", "")
         self.run_cql(f"UPDATE {unbroken} SET c{list(VALUES).index('text')} = {text} WHERE id = 0")
-        self.run_cql(f"COPY {unbroken} TO 'ours.csv'")
+        self.run_cql(f"COPY {unbroken} TO 'ours.csv' WITH HEADER = false AND ESCAPE = '\\'")
         script = f"COPY {theirs} FROM 'ours.csv'; COPY {source} TO 'theirs.csv'"
         self.box.run(HOST, str(self.nodes.client_port(1)), "--request-timeout=60", "-e", script, program=CQLSH)
         self.assertIn("ESCAPE = 'cqlsh'", self.run_cql(f"COPY {ours} FROM 'theirs.csv'", code=1))
         self.run_cql(f"COPY {ours} FROM 'theirs.csv' WITH ESCAPE = 'cqlsh'")
         self.assertEqual(self.rows(ours), self.rows(source))
         self.assertEqual(self.rows(theirs), self.rows(unbroken))
+
+    def test_the_default_export_is_standard_csv_and_needs_no_option_to_load(self) -> None:
+        texts = ['12" vinyl', "C:\\new", "\\\\nas01", "a,\\\\n", '\\"', "\\N", "\\.", "", "a\nb", "name", "x\t\\N\n"]
+        columns = "id int PRIMARY KEY, name text, email text"
+        for chosen in [texts, *([text] for text in texts)]:
+            with self.subTest(chosen):
+                source, copy = self.table(columns), self.table(columns)
+                insert = f"INSERT INTO {source} (id, name, email) VALUES"
+                self.run_cql("".join(f"{insert} ({at}, '{text}', 'e');" for at, text in enumerate(chosen)))
+                self.run_cql(f"COPY {source} TO 'own.csv'; COPY {copy} FROM 'own.csv'")
+                self.assertEqual(self.rows(copy), self.rows(source))
+                with open(self.box.dir / "own.csv", newline="") as file:
+                    read = {int(row["id"]): row["name"] for row in csv.DictReader(file)}
+                self.assertEqual(read, dict(enumerate(chosen)))
+
+    def test_a_query_is_exported(self) -> None:
+        table = self.table(GOODS)
+        self.load(table, PLAIN)
+        for query, lines in [
+            (f"SELECT name AS title, unit_price FROM {table} WHERE id = 1", ['"title","unit_price"', "Café,1234.5"]),
+            (f"SELECT count(*) FROM {table} USING SNAPSHOT", ['"count"', "2"]),
+            (f"SELECT id FROM {table} WHERE name = ')' ALLOW FILTERING -- none\n", ['"id"']),
+        ]:
+            said = self.box.run("cql", *self.nodes.contacts(), "-e", f"COPY ({query}) TO STDOUT")
+            self.assertEqual(said.splitlines(), lines)
+
+    def test_a_file_without_a_header_needs_a_list_if_the_declared_order_fits_too(self) -> None:
+        table = self.table("id int PRIMARY KEY, name text, email text")
+        said = self.load(table, "1,Ann,a@x.org\n", code=1)
+        self.assertRegex(said, r"(?s)nothing was loaded.*set the list of columns.*with columns \(id, name, email\)")
+        self.load(f"{table} (id, name, email)", "1,Ann,a@x.org\n")
+        self.assertEqual(self.rows(table), [[1, "a@x.org", "Ann"]])
+
+    def test_different_keys_that_would_become_equal_load_nothing(self) -> None:
+        for kind, other, keys in [
+            (
+                "timestamp",
+                "2024-03-04 05:06:08.123456+00",
+                ["2024-03-04 05:06:07.123456+00", "2024-03-04 05:06:07.123"],
+            ),
+            ("float", "1.2345678", ["16777216", "16777217"]),
+        ]:
+            with self.subTest(kind):
+                table = self.table(f"p int, c {kind}, v int, PRIMARY KEY (p, c)")
+                said = self.load(table, f"1,{other},0\n1,{keys[0]},1\n1,{keys[1]},2\n", code=1)
+                self.assertRegex(said, "nothing was loaded: line . of in.csv and line 3 of in.csv .* become equal")
+                self.assertEqual(self.rows(table), [])
+                self.load(table, f"1,{keys[0]},0\n1,{keys[0]},1\n2,{keys[1]},2\n")
+                self.assertEqual([row[2] for row in self.rows(table)], [1, 2])
+
+    def test_a_line_of_a_script_with_a_hash_is_named_and_costs_no_statement(self) -> None:
+        table = self.table(NOTES)
+        (self.box.dir / "hash.cql").write_text(f"\n# don't forget\nINSERT INTO {table} (id, v) VALUES (1, 'a');\n")
+        done = self.box.attempt("cql", *self.nodes.contacts(), "--continue", "-f", "hash.cql")
+        self.assertRegex(done.stderr, "(?s)(line 2|:2).*a comment starts with --")
+        self.assertEqual((done.returncode, self.rows(table)), (1, [[1, "a"]]))
 
     def test_several_files_in_the_form_of_dsbulk_are_loaded(self) -> None:
         table = self.table(
@@ -249,7 +328,6 @@ class FilesTest(unittest.TestCase):
     def test_text_is_not_taken_for_a_header_or_an_escape(self) -> None:
         table = self.table("k text PRIMARY KEY, v text")
         content = 'k,v\r\na,C:\\new\r\nb,"x,\\"\r\n'
-        self.assertIn("line 1 may be a header or a row", self.load(table, content, code=1))
         self.load(table, content, "HEADER = false")
         self.load(f"{table} (v, k)", "Wert,Name\n1,z\n", "HEADER = true")
         self.assertEqual(self.rows(table), [["a", "C:\\new"], ["b", "x,\\"], ["k", "v"], ["z", "1"]])
@@ -299,7 +377,6 @@ class FilesTest(unittest.TestCase):
             (USERS, "User list,March\nname,email\nAnn,a@x.org\n", "", ann),
             (USERS, "User list,March\nemail,name\na@x.org,Ann\n", "HEADER = true", ann),
             (USERS, "User list,March\nby,Bob\nname,age,email\nAnn,30,a@x.org\n", "HEADER = true", ann),
-            (USERS, users.lstrip(), "", ann),
             (PEOPLE, "Exported by,Ann,2024\r\nid,note,name\r\n9,z,Cy\r\n", "HEADER = true", [9, "Cy", "z"]),
         ]:
             with self.subTest(content=content, options=options):
@@ -350,15 +427,14 @@ class FilesTest(unittest.TestCase):
             with self.subTest(content):
                 source, copy = self.table(columns), self.table(columns)
                 self.load(source, content, "HEADER = false")
-                said = self.run_cql(f"COPY {source} TO 'own.csv'; COPY {copy} FROM 'own.csv'")
-                self.assertIn("is read as a row", said)
+                self.run_cql(f"COPY {source} TO 'own.csv'; COPY {copy} FROM 'own.csv'")
                 self.assertEqual(len(self.rows(copy)), content.count("\n"))
                 self.assertEqual(self.rows(copy), self.rows(source))
 
     def test_a_field_without_a_name_can_be_skipped(self) -> None:
-        content = ",id,name,note\n0,1,Ann,n\n"
-        self.assertIn("SKIPCOLS = '1'", self.load(self.table(PEOPLE), content, code=1))
-        for listed, options in [("", "SKIPCOLS = '1'"), ("(n, id, name, note)", "SKIPCOLS = 'n' AND HEADER = true")]:
+        content = "id,,name,note\n1,0,Ann,n\n"
+        self.assertIn("SKIPCOLS = '2'", self.load(self.table(PEOPLE), content, code=1))
+        for listed, options in [("", "SKIPCOLS = '2'"), ("(id, n, name, note)", "SKIPCOLS = 'n' AND HEADER = true")]:
             table = self.table(PEOPLE)
             self.assertNotIn("SKIPCOLS", self.load(f"{table} {listed}", content, options))
             self.assertEqual(self.rows(table), [[1, "Ann", "n"]])
@@ -458,13 +534,13 @@ class FilesTest(unittest.TestCase):
         self.assertIn(int(self.nodes.cql(f"SELECT ttl(v) FROM {table}")[0]), range(1, 901))
         self.run_cql(f"COPY {table} TO 'out.csv' WITH ESCAPEFORMULAS = true")
         self.assertIn("characters", self.run_cql(f"COPY {table} TO 'out.csv' WITH ENCODING = 'latin1'", code=1))
-        self.assertEqual(self.box.read("out.csv"), '-1,"\'=Я"""\n')
+        self.assertEqual(self.box.read("out.csv"), '"id","v"\n-1,"\'=Я"""\n')
         self.assertIn("transaction", self.run_cql(f"START TRANSACTION; COPY {table} FROM 'out.csv'", code=1))
 
     def test_an_export_is_a_snapshot(self) -> None:
         table = self.table("p int, c int, v text, PRIMARY KEY (p, c)")
         content = "".join(f"1,{row},{'x' * 1000}\n" for row in range(500))
-        export = f"COPY {table} TO STDOUT WITH PAGESIZE = 20;"
+        export = f"COPY {table} TO STDOUT WITH PAGESIZE = 20 AND HEADER = false;"
         for script, times in [(export, 1), (f"START TRANSACTION READ ONLY; {export} {export} COMMIT", 2)]:
             self.load(table, content)
             shell = self.box.pipe("cql", *self.nodes.contacts(), "--no-footer", "-e", script)
@@ -503,7 +579,7 @@ class SettingsTest(OperationsTest):
             f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t ({NOTES}); INSERT INTO k.t (id, v) VALUES (1, 'a')"
         )
         done = self.box.attempt("cql", nodes.config, "-e", "COPY k.t TO STDOUT WITH SNAPSHOT = false")
-        self.assertEqual((done.returncode, done.stdout), (0, "1,a\n"))
+        self.assertEqual((done.returncode, done.stdout), (0, '"id","v"\n1,a\n'))
         self.assertIn("this is no snapshot", done.stderr)
 
     def test_an_export_says_that_it_waits_for_a_snapshot(self) -> None:
@@ -530,7 +606,7 @@ class SettingsTest(OperationsTest):
         port = self.box.reserve_ports(offsets=(-2000, -1000, 0)) - 2000
         dev = self.box.spawn("dev.log", "dev", f"--port={port}", "--init=scripts")
         self.box.await_output(dev, "dev.log", "ready; press Ctrl-C to stop")
-        rows = self.box.run("cql", f"--contact={HOST}:{port}", "-e", "COPY k.t TO STDOUT")
+        rows = self.box.run("cql", f"--contact={HOST}:{port}", "-e", "COPY k.t TO STDOUT WITH HEADER = false")
         self.assertCountEqual(rows.splitlines(), ["1,a", "2,b", "3,c"])
         self.assertNotIn("rows.csv is not run", self.box.read("dev.log"))
 

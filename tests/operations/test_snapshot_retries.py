@@ -95,7 +95,7 @@ class SnapshotRetryTest(OperationsTest):
 
     def test_an_export_outlasts_the_loss_of_each_reply(self) -> None:
         self.start('[snapshots]\nidle_max = "1h"')
-        export = ("--protocol=4", "-e", "COPY k.t TO 'rows.csv' WITH PAGESIZE = 4")
+        export = ("--protocol=4", "-e", "COPY k.t TO 'rows.csv' WITH PAGESIZE = 4 AND HEADER = false")
         file = self.box.dir / "rows.csv"
         for proxy in self.lossy_proxies(self.ports, itertools.count()):
             self.box.run("cql", *[f"--contact={HOST}:{proxy.port}"] * 2, *export)

@@ -42,6 +42,8 @@ enum Mode {
     /// After a `-`, `/` or `$`, which may start a comment or string depending on the next character.
     Prefix(char),
     LineComment,
+    /// After a `#`, which is no part of CQL. The rest of its line is one token, so that the error costs no other statement.
+    Hash,
     BlockComment {
         star: bool,
     },
@@ -143,7 +145,7 @@ impl Splitter {
             Mode::Quoted(_) => return open("the string", "'"),
             Mode::Dollar { .. } => return open("the string", "$$"),
             Mode::BlockComment { .. } => return open("the comment", "*/"),
-            Mode::Blank | Mode::Word | Mode::Prefix(_) | Mode::LineComment => {}
+            Mode::Blank | Mode::Word | Mode::Prefix(_) | Mode::LineComment | Mode::Hash => {}
         }
         if let (StatementKind::Block(_), Some(start)) = (self.kind, self.begun) {
             let (what, end) = ("the transaction or batch", "COMMIT TRANSACTION or APPLY BATCH");
@@ -194,7 +196,9 @@ impl Splitter {
 
     fn scan(&mut self, c: char, position: Position) {
         match (self.mode, c) {
-            (Mode::LineComment, '\n') => self.blank_or_token(c, position),
+            (Mode::Hash, '\n') if self.begun == Some(self.mark.1) => self.emit(),
+            (Mode::LineComment | Mode::Hash, '\n') => self.blank_or_token(c, position),
+            (Mode::Hash, _) => self.pending.push(c),
             (Mode::LineComment, _) => self.pending.push(c),
             (Mode::BlockComment { star: true }, '/') => self.enter(c, Mode::Blank),
             (Mode::BlockComment { .. }, _) => self.enter(c, Mode::BlockComment { star: c == '*' }),
@@ -233,6 +237,12 @@ impl Splitter {
                 self.token(at, position);
                 self.mark = (0, position);
                 self.enter(c, Mode::Quoted(c));
+            }
+            '#' if !self.kind.ends_at_newline() => {
+                self.token(at, position);
+                self.mark = (0, position);
+                self.close(c);
+                self.mode = Mode::Hash;
             }
             c if is_word(c) => {
                 self.token(at, position);
@@ -354,6 +364,11 @@ mod tests {
         assert_eq!(texts("a -- ;'\nb // ;\n/* ; ' */c;"), ["a -- ;'\nb // ;\n/* ; ' */c"]);
         assert_eq!(texts("a - b / c $ d;"), ["a - b / c $ d"]);
         assert_eq!(texts("a /**/;b/***/;"), ["a", "b"]);
+    }
+
+    #[test]
+    fn a_line_with_a_hash_costs_no_other_statement() {
+        assert_eq!(texts("# don't; do\na '#'; # it's\nb\n# c';\nd;\n#"), ["#", "a '#'", "#", "b\n# c';\nd", "#"]);
     }
 
     #[test]

@@ -283,7 +283,8 @@ impl<'a> Lexer<'a> {
             }
             None => {
                 let found = rest.chars().next().unwrap_or_default();
-                Err(Error::syntax(self.here(), format!("unexpected character {found:?}")))
+                let hint = if found == '#' { "; a comment starts with --" } else { "" };
+                Err(Error::syntax(self.here(), format!("unexpected character {found:?}{hint}")))
             }
         }
     }

@@ -52,6 +52,11 @@ impl<'a> Scanner<'a> {
         })
     }
 
+    /// Passes any token. Returns false at the end, and at a malformed token.
+    pub fn skip(&mut self) -> bool {
+        self.take(|kind, _| (kind != Kind::End).then_some(())).is_some()
+    }
+
     /// Passes any semicolons, and tells whether the text ends there.
     pub fn ends(&mut self) -> bool {
         while self.symbol(";") {}

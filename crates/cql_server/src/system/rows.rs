@@ -352,6 +352,19 @@ pub(super) fn columns(view: &View<'_>) -> Vec<Vec<Cell>> {
     rows
 }
 
+pub(super) fn declared_columns(view: &View<'_>) -> Vec<Vec<Cell>> {
+    let mut rows = Vec::new();
+    for (keyspace, table) in view.user_tables() {
+        let mut columns = Vec::from_iter(table.visible_columns());
+        columns.sort_by_key(|column| column.id);
+        for (position, column) in (1..).zip(columns) {
+            rows.push(vec![text(&keyspace.name), text(&table.name), int(position), text(&column.name)]);
+        }
+    }
+    rows.sort_unstable();
+    rows
+}
+
 fn system_columns(table: &SystemTable) -> Vec<Vec<Cell>> {
     let mut positions = KeyPositions::default();
     let of = (table.keyspace, table.name);

@@ -26,6 +26,7 @@ impl SystemTable {
         matches!(
             (self.keyspace, self.name),
             ("system", "local" | "peers" | "peers_v2" | "size_estimates" | "table_estimates")
+                | (NODE_KEYSPACE, "columns")
                 | ("system_schema" | VIRTUAL | TRACES, _)
         ) || matches!(self.source, Source::Statistics(_) | Source::Requests | Source::ViewBuilds)
     }

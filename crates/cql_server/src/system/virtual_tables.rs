@@ -26,6 +26,18 @@ pub(super) static TABLES: &[SystemTable] = &[
     table("auth_caches", VirtualTable::AuthCaches, "lookups in this node's caches of role data", AUTH_CACHES),
     table("blocked_by", VirtualTable::BlockedBy, "blocked transactions on this node and their blockers", BLOCKED_BY),
     table("caches", VirtualTable::Caches, "memory use of this node's caches", CACHES),
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "columns",
+        columns: &[
+            partition("keyspace_name", T),
+            clustering("table_name", T),
+            clustering("position", I),
+            regular("column_name", T),
+        ],
+        comment: "the columns of each table, in the order in which they were declared",
+        source: Source::Port(super::rows::declared_columns),
+    },
     table("evidence", VirtualTable::Evidence, "nodes and clients that this node caught lying", EVIDENCE),
     SystemTable {
         keyspace: NODE_KEYSPACE,

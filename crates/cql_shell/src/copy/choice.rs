@@ -1,11 +1,12 @@
 //! Tries the readings of a file on all of its rows, and accepts one only if no other that fits gives other rows.
 //!
 //! A reading fits unless another one refuses less of the file. Rows are compared by a digest, so memory does not grow
-//! with the file. There is one exception to the rule: a file that COPY TO could have written is read as an export.
+//! with the file. There are two exceptions to the rule: a file that COPY TO could have written is read as an export, and
+//! one with PostgreSQL's marker for null as PostgreSQL's.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::dialect::Dialect;
+use super::dialect::{Dialect, Escaping};
 use super::options::Options;
 use super::reading::{COLUMNS, Reading, Role, Rows};
 use super::records::Record;
@@ -21,7 +22,9 @@ struct Trial {
     /// The digests of the accepted rows, and of their columns and line numbers alone.
     values: DefaultHasher,
     places: DefaultHasher,
-    is_unlike_export: bool,
+    /// Whether COPY TO would write the rows in another way: by default, and with the statement's ESCAPE or a backslash.
+    is_unlike_default_export: bool,
+    is_unlike_escaped_export: bool,
     has_needless_quotes: bool,
 }
 
@@ -46,6 +49,14 @@ impl Survey<'_> {
                 fitting.push((reading, trial));
             }
         }
+        let is_export =
+            |(reading, trial): &(Reading, Trial)| reading.has_quoted_header && !trial.is_unlike_default_export;
+        let is_postgres = |reading: &Reading| reading.role == Role::Loadable && escaping(reading) == Escaping::Postgres;
+        if let Some(at) = fitting.iter().position(is_export) {
+            fitting[..=at].rotate_right(1);
+        } else if fitting.iter().any(|(reading, _)| is_postgres(reading)) {
+            fitting.retain(|(reading, _)| escaping(reading) == Escaping::Postgres || reading.role == Role::Cqlsh);
+        }
         let (mut chosen, trial) = fitting.remove(0);
         // A program that quotes more than it must may also quote null.
         if may_differ_in_null && trial.has_needless_quotes {
@@ -62,7 +73,12 @@ impl Survey<'_> {
                 continue;
             }
             digests.push(rival_trial.values.finish());
-            let is_export = !trial.is_unlike_export
+            let has_same_escapes = escaping(&chosen) == escaping(rival);
+            // Without its header, a default export can look like one with backslashes.
+            let is_default_export = !trial.is_unlike_default_export && (chosen.has_quoted_header || has_same_escapes);
+            let is_escaped_export =
+                !trial.is_unlike_escaped_export && (rival_trial.is_unlike_default_export || has_same_escapes);
+            let is_export = (is_default_export || is_escaped_export)
                 && trial.places.finish() == rival_trial.places.finish()
                 && chosen.options.dialect().delimiter == rival.options.dialect().delimiter
                 && (self.options.delimiter.is_some()
@@ -75,7 +91,8 @@ impl Survey<'_> {
             let (options, lines) = (conflict.options.join(" and "), conflict.lines.join("\n"));
             return Err(format!("the file has several readings; set {options} to choose one\n{lines}"));
         }
-        if !overruled.lines.is_empty() {
+        // Only a file without the header of an export leaves a doubt.
+        if !overruled.lines.is_empty() && !chosen.has_quoted_header {
             chosen.notes.push(format!("the first of these readings is used\n{}", overruled.lines.join("\n")));
         }
         Ok(chosen)
@@ -102,8 +119,13 @@ impl Survey<'_> {
         let unreadable = Trial { misfit: u64::MAX, ..Trial::default() };
         let Ok(mut rows) = reading.rows(self.input, self.rows_before) else { return unreadable };
         let dialect = reading.options.dialect();
-        let of_export = Dialect { delimiter: dialect.delimiter, ..self.options.dialect() };
-        let mut trial = Trial::default();
+        let escaped = Dialect { delimiter: dialect.delimiter, ..self.options.dialect() };
+        let standard = Dialect { escaping: Escaping::Doubled, ..escaped };
+        let mut trial = Trial {
+            is_unlike_default_export: dialect.escaping != Escaping::Doubled,
+            is_unlike_escaped_export: reading.has_quoted_header || dialect.escaping == Escaping::Postgres,
+            ..Trial::default()
+        };
         reading.settings()[0].hash(&mut trial.values);
         reading.settings()[0].hash(&mut trial.places);
         let mut exported = String::new();
@@ -125,11 +147,17 @@ impl Survey<'_> {
                     trial.misfit += weight * record.height();
                 }
             }
-            trial.is_unlike_export |= record.ends_with_cr;
+            trial.is_unlike_default_export |= record.ends_with_cr;
+            trial.is_unlike_escaped_export |= record.ends_with_cr;
             for raw in record.fields().filter(|raw| *raw != reading.options.null()) {
-                exported.clear();
-                of_export.write(&mut exported, &dialect.read(raw).unwrap_or_default(), reading.options.null());
-                trial.is_unlike_export |= exported != raw;
+                let text = dialect.read(raw).unwrap_or_default();
+                let forms =
+                    [(standard, &mut trial.is_unlike_default_export), (escaped, &mut trial.is_unlike_escaped_export)];
+                for (form, is_unlike) in forms {
+                    exported.clear();
+                    form.write(&mut exported, &text, reading.options.null());
+                    *is_unlike |= exported != raw;
+                }
                 trial.has_needless_quotes |= dialect.is_quoted(raw) && !dialect.is_quoted(&exported);
             }
         }
@@ -183,6 +211,10 @@ impl Survey<'_> {
 struct Difference {
     options: Vec<String>,
     lines: Vec<String>,
+}
+
+fn escaping(reading: &Reading) -> Escaping {
+    reading.options.dialect().escaping
 }
 
 fn push_new(list: &mut Vec<String>, item: String) {

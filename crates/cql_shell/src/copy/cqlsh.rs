@@ -32,11 +32,13 @@ impl Survey<'_> {
         let has_header = given.header == Some(true);
         let slots = self.expected.slots.clone();
         let header_line = u64::from(has_header);
-        let reading = Reading { options, header_line, has_header, slots, role: Role::Cqlsh, notes: Vec::new() };
+        let reading = Reading { has_header, ..Reading::new(options, header_line, slots, Role::Cqlsh) };
         let is_known = escape.is_none()
             && given.skipped_rows == 0
             && others.iter().any(|other| other.header_line == header_line && other.settings() == reading.settings());
-        (!given.is_unknown_to_cqlsh && !is_known).then_some(reading)
+        // No writer means the names of all columns as a row.
+        let loads_header = !has_header && given.skipped_rows == 0 && others.iter().any(|other| other.has_header);
+        (!given.is_unknown_to_cqlsh && !is_known && !loads_header).then_some(reading)
     }
 }
 
@@ -52,7 +54,9 @@ pub(super) struct Watch<'a> {
 impl<'a> Watch<'a> {
     pub(super) fn new(input: &'a Input, reading: &'a Reading, given: &'a Options) -> Self {
         let has_same_delimiter = reading.options.dialect().delimiter == given.dialect().delimiter;
-        let mut watch = Self { input, reading, given, is_active: has_same_delimiter && !given.is_unknown_to_cqlsh };
+        let has_same_format = reading.options.datetime_format == given.datetime_format;
+        let is_active = has_same_delimiter && has_same_format && !given.is_unknown_to_cqlsh;
+        let mut watch = Self { input, reading, given, is_active };
         if reading.header_line > given.skipped_rows && given.header != Some(true) {
             // cqlsh finds a value of these types in a column's name. Any other type makes it fail.
             if reading

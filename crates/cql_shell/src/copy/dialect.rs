@@ -10,9 +10,9 @@ pub(super) const END_MARKER: &str = "\\.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Escaping {
-    /// RFC 4180 and spreadsheets: a quote is doubled, and a backslash is text.
+    /// RFC 4180 and spreadsheets: a quote is doubled, and a backslash is text. COPY TO writes this by default.
     Doubled,
-    /// The character precedes each quote and itself. COPY TO writes this, and cqlsh reads it.
+    /// The character precedes each quote and itself. cqlsh reads this, and a load also takes it before an apostrophe.
     Everywhere(u8),
     /// How cqlsh loads: it drops the character before any other, and takes each line for a row.
     Lenient(u8),
@@ -67,6 +67,12 @@ impl Dialect {
         if !["", null, END_MARKER].contains(&text) && text.trim() == text && !text.contains(is_special) {
             return out.push_str(text);
         }
+        self.write_quoted(out, text);
+    }
+
+    pub(super) fn write_quoted(self, out: &mut String, text: &str) {
+        let quote = char::from(self.quote);
+        let escape = self.escape().map_or(quote, char::from);
         out.push(quote);
         for c in text.chars() {
             if c == quote || c == escape {
@@ -96,6 +102,7 @@ impl Dialect {
                         Escaping::Lenient(_) => Some(next),
                         _ if next == c || !is_quoted && next == char::from(self.delimiter) => Some(next),
                         Escaping::Postgres => control_character(next),
+                        Escaping::Everywhere(_) if next == '\'' => Some(next),
                         _ => (next == quote).then_some(next),
                     });
                     text.push(escaped.ok_or("an escape character escapes nothing; if it is text, set ESCAPE = '\"'")?);

@@ -10,13 +10,15 @@ use cql_value::Type;
 use encoding_rs::UTF_8;
 use tempfile::NamedTempFile;
 
+use super::dialect::Escaping;
 use super::input::expand_home;
 use super::options::Options;
 use super::progress::{Progress, note, say};
 use super::retry::{Retries, is_overload};
-use super::statement::CopyStatement;
+use super::statement::{CopyStatement, Source};
 use super::target::{Column, Target, names};
 use super::{Context, format};
+use crate::literal::value_type;
 
 pub(super) async fn run(
     mut context: Context<'_>,
@@ -24,17 +26,15 @@ pub(super) async fn run(
     target: &Target,
     options: &Options,
 ) -> Result<(), String> {
-    let listed: Vec<&Column> = statement.columns.iter().map(|name| target.column(name)).collect::<Result<_, _>>()?;
-    let columns = if listed.is_empty() { target.columns.iter().collect() } else { listed };
     // An open transaction decides itself which moment its statements see.
     let takes_snapshot = target.has_snapshots && options.wants_snapshot && context.transaction.is_closed();
-    let query = query(target, &columns, options) + if takes_snapshot { " USING SNAPSHOT" } else { "" };
+    let mut query = query(statement, target, options)?;
+    if takes_snapshot && !target.is_snapshot_named {
+        query += "\nUSING SNAPSHOT";
+    }
     let unwritable = |error: io::Error| format!("{}: {error}", statement.file.as_deref().unwrap_or("stdout"));
     let mut output = Output::open(statement.file.as_deref()).map_err(unwritable)?;
     let mut text = String::from(if options.writes_bom { "\u{feff}" } else { "" });
-    if options.header == Some(true) {
-        put_line(&mut text, columns.iter().map(|column| (&Type::Text, Some(column.name.as_bytes()))), options)?;
-    }
     let mut progress = Progress::new("exported", options.report_interval);
     let mut state = None::<Vec<u8>>;
     loop {
@@ -46,8 +46,13 @@ pub(super) async fn run(
             format!("the export failed after {} rows: {error}{remedy}", progress.rows)
         })?;
         let rows = response.rows().ok_or("the node answered without rows")?;
+        let types: Option<Vec<Type>> = rows.columns().iter().map(|column| value_type(&column.kind)).collect();
+        let types = types.ok_or("the result has a column of a custom type")?;
+        if state.is_none() && options.header != Some(false) {
+            put_header(&mut text, rows.columns().iter().map(|column| column.name.as_str()), options)?;
+        }
         for row in rows.iter() {
-            put_line(&mut text, columns.iter().enumerate().map(|(at, column)| (&column.ty, row.bytes(at))), options)?;
+            put_line(&mut text, types.iter().enumerate().map(|(at, ty)| (ty, row.bytes(at))), options)?;
         }
         let (bytes, encoding, _) = options.encoding.unwrap_or(UTF_8).encode(&text);
         // An encoder also replaces characters without saying so: Shift_JIS writes a yen sign as a backslash.
@@ -66,15 +71,25 @@ pub(super) async fn run(
     output.finish().map_err(unwritable)?;
     let caveat = match target.has_snapshots {
         false => "; the table is not transactional, so this is no snapshot",
-        true if !takes_snapshot && context.transaction.is_closed() => "; this is no snapshot",
+        true if !takes_snapshot && !target.is_snapshot_named && context.transaction.is_closed() => {
+            "; this is no snapshot"
+        }
         true => "",
     };
     say(&(progress.summary() + caveat));
     Ok(())
 }
 
-fn query(target: &Target, columns: &[&Column], options: &Options) -> String {
-    let mut query = format!("SELECT {} FROM {}", names(columns.iter().copied()), target.name);
+fn query(statement: &CopyStatement, target: &Target, options: &Options) -> Result<String, String> {
+    if let Source::Query(query) = &statement.source {
+        if options.begin_token.or(options.end_token).is_some() {
+            return Err("a query takes no BEGINTOKEN or ENDTOKEN; compare token() in its WHERE".to_owned());
+        }
+        return Ok(query.clone());
+    }
+    let listed: Vec<&Column> = statement.columns.iter().map(|name| target.column(name)).collect::<Result<_, _>>()?;
+    let columns = if listed.is_empty() { target.columns.iter().collect() } else { listed };
+    let mut query = format!("SELECT {} FROM {}", names(columns), target.name);
     let key = names(target.partition_key());
     let mut keyword = "WHERE";
     for (operator, bound) in [(">", options.begin_token), ("<=", options.end_token)] {
@@ -83,7 +98,7 @@ fn query(target: &Target, columns: &[&Column], options: &Options) -> String {
             keyword = "AND";
         }
     }
-    query
+    Ok(query)
 }
 
 async fn fetch(
@@ -108,6 +123,24 @@ async fn fetch(
             }
         }
     }
+}
+
+/// The quotes around every name tell a load that the file may be an export with doubled quotes.
+fn put_header<'a>(out: &mut String, names: impl Iterator<Item = &'a str>, options: &Options) -> Result<(), String> {
+    let dialect = options.dialect();
+    for (position, name) in names.enumerate() {
+        if position > 0 {
+            out.push(char::from(dialect.delimiter));
+        }
+        let name = format::field(&Type::Text, name.as_bytes(), options)?;
+        if dialect.escaping == Escaping::Doubled {
+            dialect.write_quoted(out, &name);
+        } else {
+            dialect.write(out, &name, options.null());
+        }
+    }
+    out.push('\n');
+    Ok(())
 }
 
 fn put_line<'a>(

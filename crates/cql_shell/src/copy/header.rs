@@ -13,6 +13,8 @@ use super::target::{Column, Target, names};
 /// The fields of a file without a header.
 pub(super) struct Expected {
     pub(super) slots: Vec<Slot>,
+    /// The same in the order of CREATE TABLE, if that differs and the statement lists none.
+    pub(super) declared: Option<Vec<Slot>>,
     /// Whether the statement lists them.
     is_listed: bool,
     /// The simplified names of all columns of the table.
@@ -22,20 +24,21 @@ pub(super) struct Expected {
 impl Expected {
     pub(super) fn new(listed: &[String], target: &Target, options: &Options) -> Result<Self, String> {
         let all: Vec<String> = target.columns.iter().map(|column| column.name.clone()).collect();
-        let mut slots = Vec::new();
-        for name in if listed.is_empty() { &all[..] } else { listed } {
-            slots.push(if is_skipped(name, options) {
-                Slot::Skipped
-            } else {
-                Slot::Column(target.column(name)?.clone())
-            });
-        }
+        let slot = |name: &String| match is_skipped(name, options) {
+            true => Ok(Slot::Skipped),
+            false => target.column(name).cloned().map(Slot::Column),
+        };
+        let slots =
+            if listed.is_empty() { &all[..] } else { listed }.iter().map(slot).collect::<Result<Vec<_>, _>>()?;
+        let has_other_order = listed.is_empty() && target.declared.len() == all.len() && target.declared != all;
+        let declared = has_other_order.then(|| target.declared.iter().map(slot).collect()).transpose()?;
         let missing = names(target.columns.iter().filter(|column| column.is_key() && !holds(&slots, column)));
         if !missing.is_empty() {
             return Err(format!("COPY FROM needs the whole primary key, and lacks {missing}"));
         }
         Ok(Self {
             slots,
+            declared,
             is_listed: !listed.is_empty(),
             table_names: all.iter().map(|name| simplified(name)).collect(),
         })
@@ -146,7 +149,9 @@ impl Survey<'_> {
             // If all columns are text, every header is also a valid row.
             reading.notes.extend((!is_skipped(first) && (has_name(first) || !has_values)).then_some(row_note));
             return Ok(reading);
-        } else if sample[..=position].iter().any(|record| !is_skipped(record) && is_row(record)) {
+        } else if !(position == 0 && most == Some(reading.columns().count()))
+            && sample[..=position].iter().any(|record| !is_skipped(record) && is_row(record))
+        {
             // A number or a date is no name, so a row with one is no header that merely lacks a column.
             if has_values && as_header.is_err() && is_row(candidate) {
                 return Ok(reading);
@@ -169,7 +174,8 @@ impl Survey<'_> {
         }
         let slots = self.assign(&sample[position], dialect, is_order_known, &mut reading.notes);
         let slots = slots.map_err(|reason| format!("the header in line {line} {reason}"))?;
-        Ok(Reading { header_line: line, has_header: true, slots, ..reading })
+        let has_quoted_header = line == 1 && first.fields().all(|raw| dialect.is_quoted(raw));
+        Ok(Reading { header_line: line, has_header: true, has_quoted_header, slots, ..reading })
     }
 
     /// `is_order_known` says that a later line names the columns in the expected order.
@@ -206,6 +212,11 @@ impl Survey<'_> {
         if absent.is_empty() {
             if !unknown.is_empty() {
                 notes.push(format!("no column is loaded from the fields {unknown}"));
+            }
+            // pandas writes its index there.
+            if let Some(first @ Slot::Unnamed) = slots.first_mut() {
+                *first = Slot::Skipped;
+                notes.push("no column is loaded from the first field, which has no name".to_owned());
             }
             return Ok(slots);
         }

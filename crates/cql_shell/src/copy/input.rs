@@ -31,6 +31,8 @@ pub(super) struct Contents {
     has_byte: [bool; 256],
     /// Whether the text of NULL occurs between two quotes.
     pub(super) has_quoted_null: bool,
+    /// Whether `\N` is a whole field after a tab.
+    pub(super) has_postgres_null: bool,
     length: usize,
 }
 
@@ -82,18 +84,23 @@ impl Input {
 
     fn scan(&self, encoding: Option<&'static Encoding>, quoted_null: &str) -> io::Result<Contents> {
         let mut reader = self.open(encoding)?;
-        let mut contents = Contents { has_byte: [false; 256], has_quoted_null: false, length: 0 };
+        let mut contents =
+            Contents { has_byte: [false; 256], has_quoted_null: false, has_postgres_null: false, length: 0 };
         let mut previous = String::new();
         loop {
             let chunk = reader.read()?;
             if chunk.is_empty() {
+                contents.has_postgres_null |= previous.ends_with("\t\\N");
                 return Ok(contents);
             }
             for byte in chunk.bytes() {
                 contents.has_byte[usize::from(byte)] = true;
             }
             contents.length += chunk.len();
-            contents.has_quoted_null |= (previous + &chunk).contains(quoted_null);
+            let joined = previous + &chunk;
+            contents.has_quoted_null |= joined.contains(quoted_null);
+            contents.has_postgres_null |=
+                contents.has(b'\\') && ["\t\\N\t", "\t\\N\n", "\t\\N\r"].iter().any(|field| joined.contains(field));
             previous = chunk;
         }
     }

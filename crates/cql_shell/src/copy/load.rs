@@ -25,7 +25,7 @@ use super::statement::CopyStatement;
 use super::survey::Survey;
 use super::target::{Column, Target};
 use super::writer::Writer;
-use super::{Context, cqlsh};
+use super::{Context, cqlsh, rounding};
 
 const CHUNK_ROWS: u64 = 8192;
 const CHUNK_BYTES: usize = 4 << 20;
@@ -187,6 +187,7 @@ impl FileReader {
             let count = rows.count;
             files.push((input, reading, std::mem::replace(&mut rows_before, count)));
         }
+        rounding::refuse_merged_keys(&files).map_err(|reason| format!("nothing was loaded: {reason}"))?;
         for (input, reading, rows_before) in &files {
             self.announce(input, reading);
             let read = self.read_file(input, reading, *rows_before);

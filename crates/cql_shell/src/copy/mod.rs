@@ -2,8 +2,8 @@
 //!
 //! `statement` and `options` parse the command, and `target` describes the table.
 //! An `export` pages through the table, and `format` turns its values into text.
-//! A `load` first makes a `survey` of the ways of `reading` each `input`, and a `choice` among them. One thread then
-//! reads `records` and converts their `values` into `rows`, while the `writer` sends the previous rows.
+//! A `load` first makes a `survey` of the ways of `reading` each `input`, with its `spelling` of numbers and dates, and a
+//! `choice` among them. It checks that `rounding` merges no keys. One thread then reads `records` and converts their `values` into `rows`, while the `writer` sends the previous rows.
 
 mod choice;
 mod cqlsh;
@@ -20,7 +20,9 @@ mod reading;
 mod records;
 mod refusals;
 mod retry;
+mod rounding;
 mod rows;
+mod spelling;
 mod statement;
 mod survey;
 mod target;
@@ -34,11 +36,12 @@ use client::Consistency;
 use crate::link::Link;
 use crate::transaction::Transaction;
 use options::{Direction, Options};
-use statement::CopyStatement;
+use statement::{CopyStatement, Source};
 use target::Target;
 
 pub(crate) const HELP: &str = "\
 COPY table [(column, ...)] TO 'file' | STDOUT [WITH option = value [AND ...]];
+COPY (SELECT ...) TO 'file' | STDOUT [WITH option = value [AND ...]];
 COPY table [(column, ...)] FROM 'file[, file ...]' | STDIN [WITH option = value [AND ...]];
 both:  HEADER, DELIMITER, QUOTE, ESCAPE, NULL, ENCODING, DATETIMEFORMAT, DECIMALSEP, BOOLSTYLE, ESCAPEFORMULAS,
        MAXATTEMPTS, REPORTFREQUENCY
@@ -46,6 +49,7 @@ TO:    PAGESIZE, PAGETIMEOUT, BEGINTOKEN, ENDTOKEN, SNAPSHOT
 FROM:  DRYRUN, THOUSANDSSEP, DATEFORMAT, BLOBFORMAT, QUOTEDNULL, TRIM, SKIPROWS, SKIPCOLS, MAXROWS, TTL, ERRFILE,
        MAXPARSEERRORS, MAXINSERTERRORS, INGESTRATE, MAXBATCHSIZE, MAXREQUESTS
 ESCAPE is a character, or one of the formats 'cqlsh', 'dsbulk' and 'postgresql'.
+COPY TO writes standard CSV with a header. For cqlsh, add WITH HEADER = false AND ESCAPE = '\\'.
 COPY FROM refuses a file that has several readings, and names the option that chooses one. It can be repeated.
 WITH DRYRUN = true checks the file and shows its first rows, but writes nothing.
 ";
@@ -72,7 +76,10 @@ pub(crate) async fn run(text: &str, context: Context<'_>) -> Result<(), String> 
     if statement.direction == Direction::From && !context.transaction.is_closed() {
         return Err("COPY FROM cannot be part of a transaction".to_owned());
     }
-    let target = Target::find(context.link, &statement).await?;
+    let target = match &statement.source {
+        Source::Table { keyspace, table } => Target::find(context.link, keyspace.as_deref(), table).await?,
+        Source::Query(query) => Target::of_query(context.link, query).await?,
+    };
     match statement.direction {
         Direction::To => export::run(context, &statement, &target, &options).await,
         Direction::From => load::run(context, statement, target, options).await,

@@ -36,7 +36,7 @@ const IGNORED: [&str; 10] = [
     "PREPAREDSTATEMENTS",
 ];
 
-/// Where a property of the file is `None`, a load tries each value, and an export uses cqlsh's default.
+/// Where a property of the file is `None`, a load tries each value, and an export writes standard CSV.
 #[derive(Clone, Default)]
 pub(super) struct Options {
     pub(super) header: Option<bool>,
@@ -110,6 +110,9 @@ impl Options {
             return Err("ESCAPEFORMULAS needs doubled quotes, as spreadsheets read them; leave ESCAPE out".to_owned());
         }
         options.is_rfc_4180 = options.escaping == Some(Escaping::Doubled);
+        if direction == Direction::To {
+            options.escaping.get_or_insert(Escaping::Doubled);
+        }
         let delimiter = options.dialect().delimiter;
         if delimiter == options.quote || Some(delimiter) == options.dialect().escape() {
             return Err("DELIMITER must differ from QUOTE and ESCAPE".to_owned());

@@ -16,6 +16,8 @@ pub(super) struct Reading {
     /// The line of the header, or of Excel's `sep=`, or 0. The rows start after it.
     pub(super) header_line: u64,
     pub(super) has_header: bool,
+    /// Whether the header is the first line and has all its names in quotes, as that of a default export.
+    pub(super) has_quoted_header: bool,
     /// What each field of a row holds.
     pub(super) slots: Vec<Slot>,
     pub(super) role: Role,
@@ -52,12 +54,17 @@ impl Slot {
 pub(super) const COLUMNS: &str = "the list of columns";
 
 impl Reading {
+    /// A reading without a header.
+    pub(super) fn new(options: Options, header_line: u64, slots: Vec<Slot>, role: Role) -> Self {
+        Self { options, header_line, has_header: false, has_quoted_header: false, slots, role, notes: Vec::new() }
+    }
+
     pub(super) fn columns(&self) -> impl Iterator<Item = &Column> + Clone {
         self.slots.iter().filter_map(Slot::column)
     }
 
     /// The name and value of everything in which two readings can differ. The first four are always printed.
-    pub(super) fn settings(&self) -> [(&'static str, String); 9] {
+    pub(super) fn settings(&self) -> [(&'static str, String); 10] {
         let options = &self.options;
         let dialect = options.dialect();
         let has_dates = self.columns().any(|column| holds(&column.ty, &Type::Date));
@@ -79,6 +86,7 @@ impl Reading {
             ("DECIMALSEP", symbol(options.decimal_separator())),
             ("THOUSANDSSEP", options.thousands_separator.map_or_else(|| "''".to_owned(), symbol)),
             ("DATEFORMAT", quote_text(options.date_format().filter(|_| has_dates).unwrap_or(ISO_DATE))),
+            ("DATETIMEFORMAT", quote_text(options.datetime_format.as_deref().unwrap_or_default())),
         ]
     }
 
@@ -106,7 +114,7 @@ impl Rows<'_> {
             && let Some(record) = self.records.read()?
         {
             let is_above = record.line <= self.reading.header_line;
-            // Earlier releases exported the marker as text without quotes, if they doubled quotes.
+            // In standard CSV with one column, the marker is a text like any other.
             if record.text == END_MARKER && !(options.is_rfc_4180 && self.reading.slots.len() == 1) {
                 self.end_line = Some(record.line);
             } else if self.count < options.skipped_rows {

@@ -23,7 +23,6 @@ pub(super) struct Survey<'a> {
 }
 
 impl Survey<'_> {
-    /// Among readings that differ only in how values are written, the one of COPY TO comes first.
     pub(super) fn readings(&self, contents: &Contents) -> Result<Vec<Reading>, String> {
         let given = self.options;
         let default = given.dialect().delimiter;
@@ -45,18 +44,23 @@ impl Survey<'_> {
         let mut readings = Vec::new();
         let mut failure = None;
         for delimiter in delimiters {
+            let mut found = Vec::new();
             for (options, role) in self.variants(delimiter, most.is_some(), contents) {
                 let mut sample = self.sample(&options);
                 let header_line = if announced.is_some() && !sample.is_empty() { sample.remove(0).line } else { 0 };
                 let slots = self.expected.slots.clone();
-                let positional = Reading { options, header_line, has_header: false, slots, role, notes: Vec::new() };
-                match self.find_header(positional, &sample) {
-                    Ok(reading) => readings.push(reading),
+                match self.find_header(Reading::new(options, header_line, slots, role), &sample) {
+                    Ok(reading) => found.push(reading),
                     Err(reason) if role == Role::Loadable && (most.is_some() || given.header.is_none()) => {
                         return Err(reason);
                     }
                     Err(reason) => failure = failure.or(Some(reason)),
                 }
+            }
+            let mut reordered = Vec::from_iter(found.iter().filter_map(|reading| self.in_declared_order(reading)));
+            for group in [&mut found, &mut reordered] {
+                self.find_spellings(group);
+                readings.append(group);
             }
         }
         if let Some(reason) = failure.filter(|_| readings.iter().all(|reading| reading.role != Role::Loadable)) {
@@ -64,6 +68,12 @@ impl Survey<'_> {
         }
         readings.extend(self.reading_of_cqlsh(&readings, contents));
         Ok(readings)
+    }
+
+    /// Other databases export the columns in the order of CREATE TABLE, and cqlsh in that of their names.
+    fn in_declared_order(&self, reading: &Reading) -> Option<Reading> {
+        let slots = self.expected.declared.as_ref().filter(|_| !reading.has_header)?;
+        Some(Reading { slots: slots.clone(), ..reading.clone() })
     }
 
     /// Every combination of the options that the statement leaves open, and that can matter for these contents.
@@ -74,16 +84,16 @@ impl Survey<'_> {
         let is_padded = given.trim.is_none() && delimiter != b' ' && self.is_padded(&plain);
         let mut all = vec![(plain, Role::Loadable)];
         if given.escaping.is_none() && contents.has(b'\\') {
-            let escapings = [
+            let mut escapings = vec![
                 (Escaping::Everywhere(b'\\'), Role::Loadable),
                 (Escaping::Doubled, Role::Loadable),
                 (Escaping::InQuotes, Role::Loadable),
-                (Escaping::Postgres, Role::Rival),
                 (Escaping::Twice, Role::Rival),
             ];
-            let escapings =
-                escapings.iter().filter(|(escaping, _)| delimiter == b'\t' || *escaping != Escaping::Postgres);
-            let escapings: Vec<(Escaping, Role)> = escapings.copied().collect();
+            if delimiter == b'\t' {
+                let is_postgres = contents.has_postgres_null && given.null.is_none();
+                escapings.insert(3, (Escaping::Postgres, if is_postgres { Role::Loadable } else { Role::Rival }));
+            }
             all = vary(&all, &escapings, |options, escaping| options.escaping = Some(escaping));
         } else if given.escaping.is_none()
             && given.delimiter.is_none()

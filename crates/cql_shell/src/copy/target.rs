@@ -1,11 +1,11 @@
 //! The table that a COPY reads or writes.
 
-use client::{Error, RequestOptions, Rows};
+use client::{Error, ErrorCode, RequestOptions, Rows};
 use cql_schema::ColumnKind;
+use cql_syntax::ast::StatementKind;
 use cql_value::{Type, quote_name, quote_text};
 
 use super::retry::Retries;
-use super::statement::CopyStatement;
 use crate::link::Link;
 use crate::literal::value_type;
 
@@ -40,17 +40,21 @@ pub(super) struct Target {
     pub(super) name: String,
     /// In cqlsh's order: the primary key, and then the others by name.
     pub(super) columns: Vec<Column>,
+    /// The names of the columns in the order of CREATE TABLE. It is empty if the node does not tell.
+    pub(super) declared: Vec<String>,
     /// Whether it is a transactional table or a view.
     pub(super) has_snapshots: bool,
+    /// Whether the statement's query has USING SNAPSHOT.
+    pub(super) is_snapshot_named: bool,
 }
 
 impl Target {
-    pub(super) async fn find(link: &mut Link, statement: &CopyStatement) -> Result<Self, String> {
-        let keyspace = statement.keyspace.as_deref().or(link.keyspace()).map(str::to_owned);
+    pub(super) async fn find(link: &mut Link, keyspace: Option<&str>, table: &str) -> Result<Self, String> {
+        let keyspace = keyspace.or(link.keyspace()).map(str::to_owned);
         let keyspace = keyspace.ok_or("no keyspace is selected; write COPY keyspace.table, or run USE")?;
         let mut retries = Retries::new(DESCRIBE_ATTEMPTS);
         let mut target = loop {
-            match Self::describe(link, &keyspace, &statement.table).await {
+            match Self::describe(link, &keyspace, table).await {
                 Ok(target) => break target,
                 Err(error) => retries.pause_after(error).await.map_err(|error| error.to_string())?,
             }
@@ -62,6 +66,15 @@ impl Target {
         Ok(target)
     }
 
+    /// The table that a SELECT reads.
+    pub(super) async fn of_query(link: &mut Link, query: &str) -> Result<Self, String> {
+        let parsed = cql_syntax::parse(query).map_err(|error| format!("the query is invalid: {}", error.message))?;
+        let StatementKind::Select(select) = parsed.kind else { return Err("COPY exports only a SELECT".to_owned()) };
+        let keyspace = select.table.keyspace.as_ref().map(|keyspace| keyspace.text.as_str());
+        let table = Self::find(link, keyspace, &select.table.name.text).await?;
+        Ok(Self { is_snapshot_named: select.clauses.snapshot, ..table })
+    }
+
     async fn describe(link: &mut Link, keyspace: &str, table: &str) -> Result<Self, Error> {
         let name = format!("{}.{}", quote_name(keyspace), quote_name(table));
         let select = format!("SELECT * FROM {name}");
@@ -70,10 +83,19 @@ impl Target {
             && hardened.prepare(&select, None).await?.is_some()
             && let Some(signed) = hardened.policy().definitions().table(keyspace, table)
         {
+            let mut declared = Vec::from_iter(&signed.columns);
+            declared.sort_by_key(|column| column.id);
+            let declared = declared.into_iter().map(|column| column.name.clone()).collect();
             let columns = signed.columns.iter();
             let columns =
                 columns.map(|column| Column { name: column.name.clone(), ty: column.ty.clone(), kind: column.kind });
-            return Ok(Self { name, columns: columns.collect(), has_snapshots: false });
+            return Ok(Self {
+                name,
+                columns: columns.collect(),
+                declared,
+                has_snapshots: false,
+                is_snapshot_named: false,
+            });
         }
         let prepared = link.live().await?.prepare(&select).await?;
         let filter = format!("WHERE keyspace_name = {} AND table_name = {}", quote_text(keyspace), quote_text(table));
@@ -96,7 +118,14 @@ impl Target {
             // It is a view, or a virtual table, whose columns are listed elsewhere.
             None => !kinds.is_empty(),
         };
-        Ok(Self { name, columns, has_snapshots })
+        let declared = match pairs(link, &format!("SELECT table_name, column_name FROM accord.columns {filter}")).await
+        {
+            Ok(rows) => rows.into_iter().map(|(_, column)| column).collect(),
+            // A node of the last release lacks this table.
+            Err(Error::Server(error)) if error.code == ErrorCode::Invalid => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        Ok(Self { name, columns, declared, has_snapshots, is_snapshot_named: false })
     }
 
     pub(super) fn partition_key(&self) -> impl Iterator<Item = &Column> {
