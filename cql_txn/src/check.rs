@@ -162,7 +162,10 @@ fn adds_nothing(assigned: &Assigned<'_>) -> bool {
     matches!(assigned.op, Op::Delete | Op::KeepKey) || assigned.op == Op::Put && assigned.value == Value::Null
 }
 
+/// What marks the message of a [`crate::Rejection::FailedCheck`].
+pub(crate) const BECAUSE: &str = ", because of CHECK ";
+
 fn violation(table: &PlanTable<'_>, check: &Check, problem: &str) -> Error {
     let Check { name, text, .. } = check;
-    Error::invalid(At::NOWHERE, format!("column {}.{name} {problem}, because of CHECK {text}", table.name))
+    Error::invalid(At::NOWHERE, format!("column {}.{name} {problem}{BECAUSE}{text}", table.name))
 }

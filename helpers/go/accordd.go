@@ -3,50 +3,24 @@
 package accordd
 
 import (
-	"context"
-	"errors"
-	"io"
-	"math/rand"
-	"net"
-	"time"
+	"strings"
 
-	"github.com/gocql/gocql"
+	"accordd/internal/retry"
 )
 
 // Version is the release of accordd that this module belongs to.
 const Version = "0.7.0"
 
-// retryTime must stay well below the nodes' outcome_retention, after which a write would execute again.
-const retryTime = 30 * time.Second
+// ErrUnknownOutcome means that a write may have been applied. The package interactive has the same value.
+var ErrUnknownOutcome = retry.ErrUnknownOutcome
 
-// code returns the protocol's error code, or -1 unless a node has sent the error.
-func code(err error) int {
-	var response gocql.RequestError
-	if errors.As(err, &response) {
-		return response.Code()
-	}
-	return -1
+// IsDuplicate reports whether another row has the value in a unique index. Nothing was written.
+func IsDuplicate(err error) bool {
+	return strings.HasPrefix(retry.Reason(err), "duplicate value in unique index")
 }
 
-// isTransient reports whether the same request may succeed later or on another node.
-func isTransient(err error) bool {
-	switch code(err) {
-	case gocql.ErrCodeUnavailable, gocql.ErrCodeOverloaded, gocql.ErrCodeBootstrapping, gocql.ErrCodeReadTimeout:
-		return true
-	}
-	var network net.Error
-	return errors.As(err, &network) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
-		errors.Is(err, gocql.ErrNoConnections) || errors.Is(err, gocql.ErrNoStreams) ||
-		errors.Is(err, gocql.ErrConnectionClosed) || errors.Is(err, gocql.ErrTimeoutNoResponse)
-}
-
-// backOff pauses for up to about a second. It returns false if ctx has ended.
-func backOff(ctx context.Context, failures int) bool {
-	timer := time.NewTimer(time.Duration(rand.Int63n(int64(time.Millisecond) << min(failures, 10))))
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
-	return ctx.Err() == nil
+// IsFailedCheck reports whether the CHECK of a column has refused the write. Nothing was written.
+func IsFailedCheck(err error) bool {
+	reason := retry.Reason(err)
+	return strings.HasPrefix(reason, "column ") && strings.Contains(reason, ", because of CHECK ")
 }

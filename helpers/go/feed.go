@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/gocql/gocql"
+
+	"accordd/internal/retry"
 )
 
 const feedQuery = "SELECT cursor, event FROM accord.feed WHERE tables = ? AND after = ?"
@@ -33,7 +35,7 @@ type Feed struct {
 // NewFeed follows tables, a list such as "bank.accounts, shop". The argument after is "oldest", "now", "snapshot" or a
 // cursor. The first call of [Feed.Next] contacts the cluster, and reports invalid arguments.
 func NewFeed(session *gocql.Session, tables, after string) *Feed {
-	return &Feed{RetryFor: retryTime, session: session, tables: tables, after: after}
+	return &Feed{RetryFor: retry.Time, session: session, tables: tables, after: after}
 }
 
 // Next waits for the next event. A heartbeat comes about once a second. After an error or a cancellation, another call
@@ -53,10 +55,10 @@ func (f *Feed) fetchWithRetries(ctx context.Context) error {
 	deadline := time.Now().Add(f.RetryFor)
 	for failures := 1; ; failures++ {
 		err := f.fetch(ctx)
-		if err == nil || !isTransient(err) || !time.Now().Before(deadline) {
+		if err == nil || !retry.IsTransient(err) || !time.Now().Before(deadline) {
 			return err
 		}
-		if !backOff(ctx, failures) {
+		if !retry.BackOff(ctx, failures) {
 			return ctx.Err()
 		}
 	}
@@ -65,7 +67,7 @@ func (f *Feed) fetchWithRetries(ctx context.Context) error {
 func (f *Feed) fetch(ctx context.Context) error {
 	// A node holds the query while there is nothing new, so speculative execution would always start.
 	query := f.session.Query(feedQuery, f.tables, f.after).WithContext(ctx).Idempotent(false)
-	page := query.PageState(f.pagingState).Iter()
+	page := query.RetryPolicy(&retry.Failover{}).PageState(f.pagingState).Iter()
 	var events []FeedEvent
 	var cursor, text string
 	after := f.after

@@ -14,7 +14,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2]))
 
 from tests.launcher import LOGINS, ROOT, TIMEOUT_S, Address, Cluster, Sandbox, wait_until, with_long_quorum_timeout
 
-__all__ = ["HOSTS", "ROOT", "TIMEOUT_S", "Nodes", "Security", "three_nodes", "wait_until"]
+__all__ = ["HOSTS", "ROOT", "TIMEOUT_S", "Nodes", "Sandbox", "Security", "three_nodes", "wait_until"]
 
 # The nodes share one port number, because gocql and the Node driver identify a node by its IP address.
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]

@@ -13,7 +13,7 @@ from typing import Any
 from unittest.mock import patch
 
 from cassandra import FunctionFailure, InvalidRequest, OperationTimedOut
-from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile
+from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, ResponseFuture
 from cassandra.policies import ConstantSpeculativeExecutionPolicy, RetryPolicy, RoundRobinPolicy
 from cassandra.protocol import SyntaxException
 from cassandra.query import BatchStatement, SimpleStatement, dict_factory
@@ -48,17 +48,17 @@ class Connected(unittest.TestCase):
         select = "SELECT units FROM shop.stock WHERE id = %s"
         return [self.session.execute(select, [item]).one().units for item in items]
 
-    def losing_responses(self, errors: list[Exception | None]) -> Any:
-        """Makes the session's next requests run, and then raise these errors. None lets a response through."""
-        execute = self.session.execute
+    def losing_responses(self, errors: list[Exception | None], text: str = "") -> Any:
+        """Makes the next requests with `text` run, and then raise these errors. None lets a response through."""
+        result_of = ResponseFuture.result
 
-        def lossy(*arguments: Any, **options: Any) -> Any:
-            result = execute(*arguments, **options)
-            if errors and (error := errors.pop(0)):
+        def lossy(future: ResponseFuture) -> Any:
+            result = result_of(future)
+            if errors and text in getattr(future.query, "query_string", "") and (error := errors.pop(0)):
                 raise error
             return result
 
-        return patch.object(self.session, "execute", lossy)
+        return patch.object(ResponseFuture, "result", lossy)
 
 
 class HealthyCluster(Connected):
@@ -176,7 +176,7 @@ class Interactive(Connected):
 
     def test_rows_without_a_state_prevent_the_commit(self) -> None:
         txn = Transaction(self.session)
-        with patch.object(self.session, "execute", return_value=self.session.execute(self.select)):
+        with patch.object(self.session, "execute_async", return_value=self.session.execute_async(self.select)):
             self.assertRaisesRegex(RuntimeError, "no state", txn.execute, self.select)
         self.assertRaisesRegex(RuntimeError, "no state", txn.commit)
 
@@ -222,19 +222,12 @@ class Interactive(Connected):
         self.assertTrue(all(read.is_idempotent for read in reads))
 
     def test_a_commit_whose_response_is_lost_applies_once(self) -> None:
-        execute = self.session.execute
-        errors = [OperationTimedOut()]
-
-        def lossy(statement: Any, *values: Any, **options: Any) -> Any:
-            result = execute(statement, *values, **options)
-            if errors and getattr(statement, "query_string", "") == "COMMIT":
-                raise errors.pop(0)
-            return result
+        errors: list[Exception | None] = [OperationTimedOut()]
 
         def increment(txn: Transaction) -> None:
             txn.execute(self.update, [txn.execute(self.select).one().units + 1])
 
-        with patch.object(self.session, "execute", lossy):
+        with self.losing_responses(errors, "COMMIT"):
             transact(self.session, increment)
             self.assertEqual((errors, self.units(10)), ([], [2]))
             errors += [OperationTimedOut(), InvalidRequest("the table was dropped")]
@@ -277,7 +270,7 @@ class RequestIds(Connected):
         with self.losing_responses([OperationTimedOut(), InvalidRequest("the table was dropped")]):
             self.assertRaises(UnknownOutcomeError, execute_once, self.session, self.ADD)
         request_id = uuid.uuid4()
-        with self.losing_responses([OperationTimedOut()]), patch("accordd.request_ids.COMMIT_RETRY_S", 0):
+        with self.losing_responses([OperationTimedOut()]), patch("accordd.retries.RESEND_S", 0):
             with self.assertRaisesRegex(UnknownOutcomeError, str(request_id)):
                 execute_once(self.session, self.ADD, request_id=request_id)
             execute_once(self.session, self.ADD, request_id=request_id)

@@ -18,7 +18,7 @@ from cassandra.policies import RetryPolicy, WhiteListRoundRobinPolicy
 from cassandra.protocol import IsBootstrappingErrorMessage
 from nodes import HOSTS, TIMEOUT_S, three_nodes
 
-from accordd import UnknownOutcomeError, execute_once
+from accordd import execute_once
 
 SCHEMA = """
 CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3};
@@ -97,7 +97,12 @@ class Retries(unittest.TestCase):
 
     def test_execute_once_repeats_a_write_that_times_out(self) -> None:
         session = self.begin('[timeouts]\nclient_deadline = "3s"\n')
-        with patch("accordd.request_ids.back_off", side_effect=lambda _: self.resume_peers()) as pause:
+
+        def resume(failures: int) -> bool:
+            self.resume_peers()
+            return True
+
+        with patch("accordd.retries.Deadline.back_off", side_effect=resume) as pause:
             self.assertTrue(execute_once(session, "UPDATE k.t SET v += 1 WHERE p = 1 IF v = 7").was_applied)
         pause.assert_called()
         self.assertEqual(session.execute(READ).one().v, 8)
@@ -113,9 +118,9 @@ class Retries(unittest.TestCase):
             while time.monotonic() < deadline:
                 session.execute("SELECT * FROM accord.nodes")
         self.assertEqual([type(error) for error in raised.exception.errors.values()], [IsBootstrappingErrorMessage])
-        with patch("accordd.request_ids.COMMIT_RETRY_S", 0), self.assertRaises(UnknownOutcomeError) as unknown:
-            execute_once(session, WRITE)
-        self.assertIsInstance(unknown.exception.__cause__, NoHostAvailable)
+        # No node has started the write, so its outcome is known.
+        with patch("accordd.retries.RESEND_S", 0):
+            self.assertRaises(NoHostAvailable, execute_once, session, WRITE)
 
 
 if __name__ == "__main__":

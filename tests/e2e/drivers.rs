@@ -79,6 +79,24 @@ fn java_request_ids_and_feed() {
 }
 
 #[test]
+#[ignore = "needs tests/drivers/install python"]
+fn python_package_knows_its_outcomes() {
+    run("test_outcomes.py", &["python"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install java"]
+fn java_package_knows_its_outcomes() {
+    run("test_outcomes.py", &["java"]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install go"]
+fn gocql_package_knows_its_outcomes() {
+    run("test_outcomes.py", &["go"]);
+}
+
+#[test]
 #[ignore = "needs tests/drivers/install java"]
 fn java_through_the_gateway() {
     run("gateway.py", &["java"]);

@@ -14,7 +14,7 @@ from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, N
 from cassandra.policies import FallthroughRetryPolicy, RoundRobinPolicy
 from cassandra.protocol import ErrorMessage
 
-from accordd.interactive import Transaction, transact
+from accordd import Transaction, transact
 
 from .support import HOST, TIMEOUT_S, Nodes, replication
 

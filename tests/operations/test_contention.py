@@ -8,7 +8,7 @@ from cassandra import InvalidRequest
 from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Cluster, Session
 
-from accordd.interactive import Transaction
+from accordd import Transaction
 
 from .contention import BATCH_ROWS, INTERACTIVE, Contenders, Tally
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication

@@ -10,7 +10,7 @@ from cassandra.cluster import NoHostAvailable, Session
 from cassandra.protocol import ConfigurationException, OverloadedErrorMessage, SyntaxException
 from cassandra.query import SimpleStatement
 
-from accordd.interactive import Transaction, is_conflict
+from accordd import Transaction, is_conflict
 
 from ..regions import Regions
 from .support import OperationsTest, wait_until

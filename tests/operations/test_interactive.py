@@ -13,7 +13,8 @@ from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Cluster, Session
 from cassandra.protocol import SyntaxException
 
-from accordd.interactive import STATE, Transaction
+from accordd import Transaction
+from accordd.interactive import STATE
 
 from ..launcher import ROOT
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication

@@ -5,7 +5,7 @@ from typing import Any
 from cassandra import InvalidRequest
 from cassandra.cluster import NoHostAvailable, Session
 
-from accordd.interactive import Snapshot, is_snapshot_lost
+from accordd import Snapshot, is_snapshot_lost
 
 from .support import Nodes, replication, wait_until
 from .test_snapshots import COUNT, SMALL, SnapshotClients, paged

@@ -16,7 +16,8 @@ from cassandra.policies import ConstantReconnectionPolicy, RoundRobinPolicy
 from cassandra.protocol import SyntaxException
 from cassandra.query import SimpleStatement, tuple_factory
 
-from accordd.interactive import TRANSIENT, Snapshot, Transaction, is_snapshot_lost, read_only
+from accordd import Snapshot, Transaction, is_snapshot_lost, read_only
+from accordd.retries import TRANSIENT
 
 from ..clock import Clock
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication, wait_until

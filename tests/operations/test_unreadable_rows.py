@@ -10,7 +10,7 @@ from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Cluster, Session
 from cassandra.query import SimpleStatement
 
-from accordd.interactive import Transaction, is_conflict
+from accordd import Transaction, is_conflict
 
 from .support import HOST, TIMEOUT_S, Nodes, OperationsTest, replication
 

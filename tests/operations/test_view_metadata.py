@@ -97,6 +97,8 @@ class ViewMetadataTest(OperationsTest):
             state = session.execute(text, custom_payload=state).response_future.custom_payload
         for payload in (asked, asked | state, {"accord.trace": b""}):
             self.assertEqual(code_of(rival, payload), b"duplicate")
+        session.execute("CREATE TABLE k.checked (p int PRIMARY KEY, v int CHECK v > 0)")
+        self.assertEqual(code_of("INSERT INTO k.checked (p, v) VALUES (1, 0)", asked), b"failed_check")
         session.execute("INSERT INTO k.t (p) VALUES (3)")
         for payload in (state, {STATE: b"lost"}):
             self.assertEqual(code_of("COMMIT", asked | payload), b"conflict")

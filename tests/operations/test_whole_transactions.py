@@ -12,7 +12,7 @@ from cassandra.concurrent import execute_concurrent
 from cassandra.policies import FallthroughRetryPolicy
 from cassandra.query import SimpleStatement
 
-from accordd.interactive import Snapshot
+from accordd import Snapshot
 
 from .support import Nodes, replication, wait_until
 from .test_snapshots import SnapshotClients, paged

@@ -27,6 +27,8 @@ pub enum Rejection {
     Conflict,
     /// Another row has the value in a unique index.
     Duplicate,
+    /// The CHECK of a column has refused the write.
+    FailedCheck,
     /// The build of a unique index has found rows with the same value.
     BuildDuplicates,
     /// The program needed rows outside its footprint.
@@ -43,6 +45,10 @@ impl Rejection {
 
     /// Like [`Self::of`], for the message of an error of the class Invalid.
     pub fn of_invalid(message: &str) -> Option<Self> {
+        // Other messages start with a column too.
+        if message.starts_with(Self::FailedCheck.prefix()) {
+            return message.contains(crate::check::BECAUSE).then_some(Self::FailedCheck);
+        }
         let all = [Self::Conflict, Self::Duplicate, Self::BuildDuplicates, Self::WrongGuess, Self::SnapshotLost];
         all.into_iter().find(|cause| message.starts_with(cause.prefix()))
     }
@@ -52,6 +58,7 @@ impl Rejection {
         match self {
             Self::Conflict => "transaction conflict:",
             Self::Duplicate => "duplicate value in unique index",
+            Self::FailedCheck => "column ",
             Self::BuildDuplicates => cql_schema::QUOTED_DUPLICATES,
             Self::WrongGuess => super::WRONG_GUESS,
             Self::SnapshotLost => "snapshot lost:",

@@ -194,6 +194,11 @@ impl Error {
         self.rejection() == Some(cql_txn::Rejection::Duplicate)
     }
 
+    /// Whether the CHECK of a column has refused a write. Nothing was written.
+    pub fn is_failed_check(&self) -> bool {
+        self.rejection() == Some(cql_txn::Rejection::FailedCheck)
+    }
+
     fn rejection(&self) -> Option<cql_txn::Rejection> {
         let error = self.server().filter(|error| error.code == ErrorCode::Invalid)?;
         cql_txn::Rejection::of_invalid(&error.message)

@@ -107,6 +107,7 @@ pub(crate) fn error_code(asked: RequestOptions, error: &Error) -> Option<(&'stat
         Rejection::Conflict => Some(CONFLICT),
         Rejection::SnapshotLost => Some((ERROR_CODE_KEY, b"snapshot_lost")),
         Rejection::Duplicate => Some(DUPLICATE),
+        Rejection::FailedCheck => Some((ERROR_CODE_KEY, b"failed_check")),
         Rejection::BuildDuplicates | Rejection::WrongGuess => None,
     }
 }

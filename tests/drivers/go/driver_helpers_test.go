@@ -20,6 +20,7 @@ import (
 	"github.com/gocql/gocql"
 
 	"accordd"
+	"accordd/interactive"
 )
 
 const addUnit = "UPDATE stock SET units += 1 WHERE id = ? IF EXISTS"
@@ -138,6 +139,26 @@ func TestExecOnceRefusesBadInputAtOnce(t *testing.T) {
 	equal(t, units(t, s, 42), []int{1})
 }
 
+func TestExecOnceReturnsValuesThatGocqlHasNoTypeFor(t *testing.T) {
+	s := connect(t, false)
+	check(t, s.Query(`CREATE TABLE odd (id int PRIMARY KEY, blobs map<blob, int>, pairs map<frozen<tuple<int, text>>, int>,
+		near vector<float, 2>, many list<frozen<vector<int, 2>>>, plain map<text, int>)`).Exec())
+	insert := `INSERT INTO odd (id, blobs, pairs, near, many, plain)
+		VALUES (1, {0x02: 2, 0x01: 1}, {(1, 'a'): 3}, [0.5, 2], [[1, 2]], {'a': 1}) IF NOT EXISTS`
+	check(t, s.Query(insert).Exec())
+	rows, err := accordd.ExecOnce(s.Query(insert), gocql.MustRandomUUID())
+	check(t, err)
+	equal(t, rows, []map[string]any{{
+		"[applied]": false,
+		"id":        1,
+		"blobs":     []interactive.Entry{{Key: []byte{1}, Value: 1}, {Key: []byte{2}, Value: 2}},
+		"pairs":     []interactive.Entry{{Key: []any{1, "a"}, Value: 3}},
+		"near":      []float32{0.5, 2},
+		"many":      [][]int{{1, 2}},
+		"plain":     map[string]int{"a": 1},
+	}})
+}
+
 // A token-aware policy sends each attempt for a key to the same node first.
 func TestExecOncePassesSickNode(t *testing.T) {
 	s := connect(t, true)
@@ -203,7 +224,8 @@ func TestFeed(t *testing.T) {
 		equal(t, event.Cursor, "")
 		prices := pricesIn(t, event)
 		feed.RetryFor = 0
-		dialer.losses.Store(1)
+		// The feed tries each node before it reports an error.
+		dialer.losses.Store(3)
 		failures := 0
 		for event.Cursor == "" {
 			if event, err = feed.Next(ctx); err != nil {

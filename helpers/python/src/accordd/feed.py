@@ -1,7 +1,6 @@
 """Follows the committed changes of tables that have `cdc = true`."""
 
 import json
-import time
 from collections import deque
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -9,10 +8,9 @@ from decimal import Decimal
 from typing import Any
 
 from cassandra.cluster import Session
-from cassandra.policies import FallthroughRetryPolicy
 from cassandra.query import SimpleStatement
 
-from .interactive import TRANSIENT, back_off
+from .retries import TRANSIENT, Deadline, Failover
 
 QUERY = "SELECT cursor, event FROM accord.feed WHERE tables = %s AND after = %s"
 
@@ -61,21 +59,20 @@ class Feed(Iterator[FeedEvent]):
         return self._ready.popleft()
 
     def _fetch_with_retries(self) -> None:
-        deadline = time.monotonic() + self._retry_s
+        deadline = Deadline(self._retry_s)
         failures = 0
         while True:
             try:
                 self._fetch()
                 return
             except TRANSIENT:
-                if time.monotonic() >= deadline:
+                failures += 1
+                if not deadline.back_off(failures):
                     raise
-            failures += 1
-            back_off(failures)
 
     def _fetch(self) -> None:
         # Another policy might ignore an error, which would look like the last page and restart a snapshot.
-        query = SimpleStatement(QUERY, retry_policy=FallthroughRetryPolicy())
+        query = SimpleStatement(QUERY, retry_policy=Failover())
         page = self._session.execute(query, (self._tables, self._after), paging_state=self._paging_state)
         for row in page.current_rows:
             cursor, text = (row["cursor"], row["event"]) if isinstance(row, Mapping) else row

@@ -1,4 +1,4 @@
-"""Interactive transactions and snapshots. This file needs no other of its package, so it also works as a copy.
+"""Interactive transactions and snapshots.
 
     def withdraw(txn: Transaction) -> None:
         balance = txn.execute("SELECT balance FROM bank.accounts WHERE id = 1").one().balance
@@ -13,64 +13,25 @@ Only the statements that go through `txn` belong to the transaction. They run wi
 """
 
 import copy
-import random
 import re
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from cassandra import (
-    FunctionFailure,
-    InvalidRequest,
-    OperationTimedOut,
-    ReadTimeout,
-    RequestValidationException,
-    Unavailable,
-)
-from cassandra.cluster import NoHostAvailable, ResultSet, Session
-from cassandra.connection import ConnectionException
-from cassandra.policies import FallthroughRetryPolicy
-from cassandra.protocol import IsBootstrappingErrorMessage, OverloadedErrorMessage
+from cassandra.cluster import ResultSet, Session
 from cassandra.query import SimpleStatement
 
+from .errors import is_conflict
+from .retries import TRANSIENT, Deadline, Failover, send_write
+
 STATE = "accord.transaction"
-# It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
-COMMIT_RETRY_S = 30
 SPACE_OR_COMMENT = r"\s|(--|//)[^\r\n]*[\r\n]|/\*([^*]|\*+[^*/])*\*+/"
 ENDING = re.compile(rf"({SPACE_OR_COMMENT})*(COMMIT|ROLLBACK)\b", re.IGNORECASE)
-TRANSIENT = (
-    ConnectionException,
-    IsBootstrappingErrorMessage,
-    NoHostAvailable,
-    OperationTimedOut,
-    OverloadedErrorMessage,
-    ReadTimeout,
-    Unavailable,
-)
-
-
-class UnknownOutcomeError(Exception):
-    """The transaction may have committed. After any other error it has not."""
-
-
-def is_conflict(error: BaseException) -> bool:
-    message = str(error).partition('message="')[2]
-    return isinstance(error, InvalidRequest) and message.startswith("transaction conflict:")
-
-
-def is_snapshot_lost(error: BaseException) -> bool:
-    message = str(error).partition('message="')[2]
-    return isinstance(error, InvalidRequest) and message.startswith("snapshot lost:")
 
 
 def may_run_again(error: BaseException) -> bool:
     return is_conflict(error) or isinstance(error, TRANSIENT)
-
-
-def back_off(failures: int) -> None:
-    time.sleep(random.uniform(0, 2 ** min(failures, 10) / 1000))
 
 
 def without_speculation(statement: Any) -> Any:
@@ -87,8 +48,9 @@ def without_speculation(statement: Any) -> Any:
 class Transaction:
     """One attempt. After a failed statement it cannot commit."""
 
-    def __init__(self, session: Session, attempt: int = 1) -> None:
+    def __init__(self, session: Session, attempt: int = 1, *, timeout_s: float | None = None) -> None:
         self.session = session
+        self.deadline = Deadline(timeout_s)
         self.attempt = attempt
         self.state = b""
         self.failure: Exception | None = None
@@ -104,7 +66,7 @@ class Transaction:
                 unbound = getattr(statement, "prepared_statement", statement)
                 if ENDING.match(str(getattr(unbound, "query_string", unbound))):
                     raise ValueError("the body cannot end its transaction; return to commit, or raise to roll back")
-                result = self.session.execute(without_speculation(statement), values, custom_payload=self._payload())
+                result = self._send(without_speculation(statement), values, self._payload())
                 state = (result.response_future.custom_payload or {}).get(STATE)
                 if not state:
                     raise RuntimeError("the response has no state; a retry policy may have ignored an error")
@@ -113,6 +75,10 @@ class Transaction:
                 raise
             self.state = state
             return result
+
+    def _send(self, statement: Any, values: Any, payload: dict[str, bytes]) -> ResultSet:
+        self.deadline.check()
+        return self.deadline.result(self.session.execute_async(statement, values, custom_payload=payload))
 
     def _payload(self) -> dict[str, bytes]:
         # The nodes let a transaction go first that has lost several times.
@@ -130,49 +96,42 @@ class Transaction:
         if failure and may_run_again(failure):
             raise failure
         # Another policy might ignore an error, which would look like valid reads.
-        rollback = SimpleStatement("ROLLBACK", retry_policy=FallthroughRetryPolicy())
-        self.session.execute(rollback, custom_payload=self._payload() | {"accord.check_reads": b"1"})
+        rollback = SimpleStatement("ROLLBACK", retry_policy=Failover())
+        self._send(rollback, None, self._payload() | {"accord.check_reads": b"1"})
 
     def commit(self) -> None:
         if failure := self._end():
             raise failure
-        # A retry by the driver would hide that an earlier COMMIT may have been applied.
-        commit = SimpleStatement("COMMIT", retry_policy=FallthroughRetryPolicy())
-        deadline = time.monotonic() + COMMIT_RETRY_S
-        failures = 0
-        while True:
-            try:
-                self.session.execute(commit, custom_payload=self._payload())
-                return
-            except Exception as error:
-                is_refused = isinstance(error, RequestValidationException | FunctionFailure)
-                # Of the refusals, only a conflict also holds for an earlier COMMIT.
-                if is_conflict(error) or (is_refused and failures == 0):
-                    raise
-                failures += 1
-                back_off(failures)
-                if is_refused or time.monotonic() >= deadline:
-                    raise UnknownOutcomeError("the transaction may have committed") from error
+        send_write(self.session, SimpleStatement("COMMIT"), None, self._payload(), self.deadline, "the transaction")
 
 
-def transact[T](session: Session, body: Callable[[Transaction], T], attempts: int = 32) -> T:
-    """Runs `body` and commits, unless it raises. Runs it again after a conflict or a transient failure."""
+def transact[T](
+    session: Session, body: Callable[[Transaction], T], attempts: int = 32, *, timeout_s: float | None = None
+) -> T:
+    """Runs `body` and commits, unless it raises. Runs it again after a conflict or a transient failure.
+
+    `timeout_s` limits the whole call, but cannot interrupt the body's own code.
+    """
+    deadline = Deadline(timeout_s)
     attempt = 1
     while True:
+        is_worth_repeating = may_run_again
         try:
-            txn = Transaction(session, attempt)
+            txn = Transaction(session, attempt, timeout_s=deadline.left_s())
             try:
                 result = body(txn)
             except Exception:
                 # The exception may come from rows that never existed together. A conflict then replaces it.
                 txn.rollback()
                 raise
+            if not txn.failure:
+                # COMMIT waits for the end of a transient failure by itself.
+                is_worth_repeating = is_conflict
             txn.commit()
             return result
         except Exception as error:
-            if attempt >= attempts or not may_run_again(error):
+            if attempt >= attempts or not is_worth_repeating(error) or not deadline.back_off(attempt):
                 raise
-        back_off(attempt)
         attempt += 1
 
 

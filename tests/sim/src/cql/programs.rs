@@ -114,7 +114,9 @@ impl Told {
             None if error.message.starts_with("key column") || is_of_strict_table(&error) => {
                 Self::Answer(Answer::Refused, Vec::new())
             }
-            Some(Rejection::BuildDuplicates | Rejection::SnapshotLost) | None => Self::Unexpected(error.message),
+            Some(Rejection::BuildDuplicates | Rejection::FailedCheck | Rejection::SnapshotLost) | None => {
+                Self::Unexpected(error.message)
+            }
         }
     }
 

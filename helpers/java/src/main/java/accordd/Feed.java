@@ -70,23 +70,26 @@ public final class Feed {
   }
 
   private void fetchWithRetries() throws InterruptedException {
-    long began = System.nanoTime();
+    var deadline = new Deadline(retryFor);
     for (int failures = 1; ; failures++) {
       try {
         fetch();
         return;
       } catch (RuntimeException error) {
-        if (!Retries.isTransient(error) || Retries.hasPassed(retryFor, began)) {
+        if (!Retries.isTransient(error) || !deadline.backOff(failures)) {
+          if (Thread.interrupted()) {
+            throw new InterruptedException();
+          }
           throw error;
         }
       }
-      Retries.backOff(failures);
     }
   }
 
   private void fetch() {
     var query = SimpleStatement.newInstance(QUERY, tables, after).setTimeout(TIMEOUT);
-    ResultSet page = Retries.send(session, query.setPagingState(pagingState));
+    // While a node holds the query, speculative execution would always start.
+    ResultSet page = Retries.send(session, query.setIdempotent(false).setPagingState(pagingState));
     pagingState = page.getExecutionInfo().getPagingState();
     for (int left = page.getAvailableWithoutFetching(); left > 0; left--) {
       Row row = page.one();

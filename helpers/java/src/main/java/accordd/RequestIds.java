@@ -2,14 +2,11 @@ package accordd;
 
 import accordd.Transaction.UnknownOutcomeException;
 import com.datastax.oss.driver.api.core.CqlSession;
-import com.datastax.oss.driver.api.core.DriverException;
 import com.datastax.oss.driver.api.core.ProtocolVersion;
 import com.datastax.oss.driver.api.core.cql.ResultSet;
 import com.datastax.oss.driver.api.core.cql.Statement;
-import com.datastax.oss.driver.api.core.servererrors.FunctionFailureException;
-import com.datastax.oss.driver.api.core.servererrors.QueryValidationException;
-import com.datastax.oss.driver.api.core.type.codec.CodecNotFoundException;
 import com.datastax.oss.driver.api.core.type.codec.TypeCodecs;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.Objects;
 import java.util.UUID;
@@ -26,36 +23,15 @@ public final class RequestIds {
    *     this call has not applied it.
    */
   public static ResultSet executeOnce(CqlSession session, Statement<?> statement, UUID requestId) {
+    return executeOnce(session, statement, requestId, Deadline.NEVER);
+  }
+
+  /** Like {@link #executeOnce(CqlSession, Statement, UUID)}, with a limit for the whole call. */
+  public static ResultSet executeOnce(
+      CqlSession session, Statement<?> statement, UUID requestId, Duration timeout) {
     Objects.requireNonNull(requestId, "requestId is null; create one for each operation");
     var payload = new HashMap<>(statement.getCustomPayload());
     payload.put("accord.request_id", TypeCodecs.UUID.encode(requestId, ProtocolVersion.DEFAULT));
-    Statement<?> request = statement.setCustomPayload(payload);
-    long began = System.nanoTime();
-    for (int sent = 1; ; sent++) {
-      try {
-        return Retries.send(session, request);
-      } catch (RuntimeException error) {
-        if (isRefused(error) && sent == 1) {
-          throw error;
-        }
-        if (isRefused(error) || Retries.hasPassed(Retries.TIME, began)) {
-          throw new UnknownOutcomeException(error);
-        }
-        try {
-          Retries.backOff(sent);
-        } catch (InterruptedException interrupt) {
-          Thread.currentThread().interrupt();
-          throw new UnknownOutcomeException(error);
-        }
-      }
-    }
-  }
-
-  /** Whether a node has rejected the statement, or the driver could not send it. */
-  private static boolean isRefused(RuntimeException error) {
-    return error instanceof QueryValidationException
-        || error instanceof FunctionFailureException
-        || error instanceof CodecNotFoundException
-        || !(error instanceof DriverException || Retries.isTransient(error));
+    return Retries.sendWrite(session, statement.setCustomPayload(payload), new Deadline(timeout));
   }
 }

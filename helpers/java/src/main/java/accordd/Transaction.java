@@ -1,27 +1,15 @@
 package accordd;
 
-import com.datastax.oss.driver.api.core.AllNodesFailedException;
 import com.datastax.oss.driver.api.core.CqlSession;
-import com.datastax.oss.driver.api.core.DriverTimeoutException;
-import com.datastax.oss.driver.api.core.connection.ClosedConnectionException;
-import com.datastax.oss.driver.api.core.connection.HeartbeatException;
 import com.datastax.oss.driver.api.core.cql.BoundStatement;
 import com.datastax.oss.driver.api.core.cql.ResultSet;
 import com.datastax.oss.driver.api.core.cql.SimpleStatement;
 import com.datastax.oss.driver.api.core.cql.Statement;
-import com.datastax.oss.driver.api.core.servererrors.FunctionFailureException;
-import com.datastax.oss.driver.api.core.servererrors.InvalidQueryException;
-import com.datastax.oss.driver.api.core.servererrors.OverloadedException;
-import com.datastax.oss.driver.api.core.servererrors.QueryValidationException;
-import com.datastax.oss.driver.api.core.servererrors.ReadTimeoutException;
-import com.datastax.oss.driver.api.core.servererrors.UnavailableException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
 import java.util.regex.Pattern;
 
@@ -30,8 +18,6 @@ import java.util.regex.Pattern;
  *
  * <p>Only the statements that go through it belong to the transaction. After one has failed, it
  * cannot commit.
- *
- * <p>This file needs no other of its package, so it also works as a copy.
  */
 public final class Transaction {
   private static final String STATE = "accord.transaction";
@@ -39,11 +25,11 @@ public final class Transaction {
   private static final String SPACE_OR_COMMENT = "\\s|(?:--|//)[^\\r\\n]*|/\\*.*?\\*/";
   private static final Pattern ENDING =
       Pattern.compile("(?is)(?>" + SPACE_OR_COMMENT + ")*+(COMMIT|ROLLBACK)\\b");
-  // It must stay well below the nodes' outcome_retention, after which a COMMIT would execute again.
-  private static final Duration COMMIT_RETRY_TIME = Duration.ofSeconds(30);
 
   private final CqlSession session;
   private final int number;
+  private final Deadline deadline;
+  private boolean hasSentCommit;
   private ByteBuffer state = ByteBuffer.allocate(0);
   private RuntimeException failure;
 
@@ -56,18 +42,28 @@ public final class Transaction {
     }
   }
 
-  private Transaction(CqlSession session, int number) {
+  private Transaction(CqlSession session, int number, Deadline deadline) {
     this.session = session;
     this.number = number;
+    this.deadline = deadline;
   }
 
   /** Runs the body and commits, unless it throws. Retries conflicts and transient failures. */
   public static <T> T run(CqlSession session, Function<Transaction, T> body) {
+    return run(session, body, Deadline.NEVER);
+  }
+
+  /** Like {@link #run(CqlSession, Function)}, with a limit for the whole call. */
+  public static <T> T run(CqlSession session, Function<Transaction, T> body, Duration timeout) {
+    var deadline = new Deadline(timeout);
     for (int attempt = 1; ; attempt++) {
+      var transaction = new Transaction(session, attempt, deadline);
       try {
-        return new Transaction(session, attempt).attempt(body);
+        return transaction.attempt(body);
       } catch (RuntimeException error) {
-        if (attempt == ATTEMPTS || !mayRunAgain(error) || !backOff(attempt)) {
+        // COMMIT waits for the end of a transient failure by itself.
+        boolean repeats = transaction.hasSentCommit ? isConflict(error) : mayRunAgain(error);
+        if (attempt == ATTEMPTS || !repeats || !deadline.backOff(attempt)) {
           throw error;
         }
       }
@@ -76,7 +72,7 @@ public final class Transaction {
 
   /** Runs the body once on one snapshot. It may scan, and must fetch all its pages itself. */
   public static <T> T readOnly(CqlSession session, Function<Transaction, T> body) {
-    var transaction = new Transaction(session, 1);
+    var transaction = new Transaction(session, 1, new Deadline(Deadline.NEVER));
     transaction.execute("START TRANSACTION READ ONLY");
     try {
       return body.apply(transaction);
@@ -91,14 +87,12 @@ public final class Transaction {
 
   /** Whether a snapshot cannot go on, so that its reads must start again. */
   public static boolean isSnapshotLost(Throwable error) {
-    return error instanceof InvalidQueryException
-        && error.getMessage().startsWith("snapshot lost:");
+    return Errors.reason(error).startsWith("snapshot lost:");
   }
 
   /** Whether another transaction has changed what this one had read. */
   public static boolean isConflict(Throwable error) {
-    return error instanceof InvalidQueryException
-        && error.getMessage().startsWith("transaction conflict:");
+    return Errors.reason(error).startsWith("transaction conflict:");
   }
 
   /** Runs a text with values for its markers. It refuses COMMIT and ROLLBACK. */
@@ -137,16 +131,15 @@ public final class Transaction {
   }
 
   private ResultSet send(Statement<?> statement) {
+    return Retries.send(session, deadline.limit(session, withState(statement)));
+  }
+
+  private Statement<?> withState(Statement<?> statement) {
     var payload = new HashMap<>(statement.getCustomPayload());
     payload.put(STATE, state);
     // The nodes let a transaction go first that has lost several times.
     payload.put("accord.attempt", StandardCharsets.UTF_8.encode(Integer.toString(number)));
-    ResultSet result = session.execute(statement.setCustomPayload(payload));
-    // For an ignored error the driver makes up a result, which looks like that of a COMMIT.
-    if (result.getExecutionInfo().getResponseSizeInBytes() < 0) {
-      throw new IllegalStateException("the retry policy has ignored an error");
-    }
-    return result;
+    return statement.setCustomPayload(payload);
   }
 
   private <T> T attempt(Function<Transaction, T> body) {
@@ -162,7 +155,8 @@ public final class Transaction {
       throw error;
     }
     end(true);
-    commit();
+    hasSentCommit = true;
+    Retries.sendWrite(session, withState(SimpleStatement.newInstance("COMMIT")), deadline);
     return result;
   }
 
@@ -173,42 +167,7 @@ public final class Transaction {
     failure = new IllegalStateException("the transaction has ended");
   }
 
-  private void commit() {
-    long began = System.nanoTime();
-    for (int sent = 1; ; sent++) {
-      try {
-        // A retry by the driver would hide that an earlier COMMIT may have been applied.
-        send(SimpleStatement.newInstance("COMMIT").setIdempotent(false));
-        return;
-      } catch (RuntimeException error) {
-        boolean refused =
-            error instanceof QueryValidationException || error instanceof FunctionFailureException;
-        // Of the refusals, only a conflict also holds for an earlier COMMIT.
-        if (isConflict(error) || (refused && sent == 1)) {
-          throw error;
-        }
-        if (refused || !backOff(sent) || System.nanoTime() - began > COMMIT_RETRY_TIME.toNanos()) {
-          throw new UnknownOutcomeException(error);
-        }
-      }
-    }
-  }
-
   private static boolean mayRunAgain(RuntimeException error) {
-    return isConflict(error)
-        || error instanceof AllNodesFailedException
-        || error instanceof ClosedConnectionException
-        || error instanceof DriverTimeoutException
-        || error instanceof HeartbeatException
-        || error instanceof OverloadedException
-        || error instanceof ReadTimeoutException
-        || error instanceof UnavailableException;
-  }
-
-  /** Returns false if the thread is interrupted. */
-  private static boolean backOff(int failures) {
-    long longest = Duration.ofMillis(1L << Math.min(failures, 10)).toNanos();
-    LockSupport.parkNanos(ThreadLocalRandom.current().nextLong(longest));
-    return !Thread.currentThread().isInterrupted();
+    return isConflict(error) || Retries.isTransient(error);
   }
 }
