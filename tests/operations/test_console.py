@@ -11,6 +11,7 @@ import shutil
 import signal
 import socket
 import struct
+import time
 import unittest
 from typing import Any
 
@@ -96,6 +97,7 @@ class PageTest(OperationsTest):
             page.screenshot(path=f"{directory}/{name}.png", full_page=True)
 
     def test_the_page_follows_a_loaded_cluster_and_shows_user_text_as_text(self) -> None:
+        began_s = time.time()
         nodes = Nodes.with_logins(self.box, "three", 3, "open sesame").start()
         nodes.cql(f"CREATE KEYSPACE k {replication(3)}; CREATE TABLE k.t (a text, b int, PRIMARY KEY ((a, b)))")
         page = self.browse(http_credentials={"username": "admin", "password": "open sesame"})
@@ -112,13 +114,21 @@ class PageTest(OperationsTest):
         expect(page.locator("#hot code").first).to_have_text(f'a = "{MARKUP}", b = 7')
         expect(page.locator("#throughput .legend")).to_have_text(re.compile("applied [1-9]"))
         expect(page.locator("#latency .legend")).to_have_text(re.compile(r"median \d"))
+        # A selection holds the cards still, but not the health.
+        page.locator("section h2").first.select_text()
         nodes.kill(3)
+        expect(page.locator("#health")).to_have_text("degraded")
+        page.evaluate("getSelection().removeAllRanges()")
         expect(page.locator("#nodes .bad")).to_have_text("down")
         expect(page.locator("#nodes .warn")).to_have_text("unreachable")
-        expect(page.locator("#health")).to_have_text("degraded")
         expect(page.locator("#problems")).to_contain_text("node 3 does not answer node 1")
-        expect(page.locator("#silent")).to_have_text("Node 3 did not answer: it is not connected.")
+        expect(page.locator("#silent")).to_be_empty()
         self.finish(page, "cluster")
+        history = page.request.get(f"{page.url}/cluster/overview").json()["nodes"][0]["report"]["history"]
+        self.assertGreater(history[0]["at_ms"], began_s * 1000)
+        page.get_by_label("nodes").select_option("3")
+        expect(page.locator("#absent")).to_have_text("No figures, because node 3 did not answer.")
+        expect(page.locator("#work")).to_be_hidden()
         writer.kill()
         nodes.kill(1)
         expect(page.locator("#health")).to_contain_text("no answer from the node")
@@ -153,6 +163,7 @@ class PageTest(OperationsTest):
         expect(page.locator("#statements")).not_to_contain_text("private")
         page.get_by_role("button", name="calls").click()
         expect(page.locator("#statements code").first).to_have_text(shown)
+        expect(page.get_by_role("button", name="calls")).to_be_focused()
         self.finish(page, "statements")
         page.get_by_label("nodes").select_option("3")
         expect(cells.nth(2)).to_have_text("4")
@@ -185,7 +196,7 @@ class PageTest(OperationsTest):
             ["k.t", f'{HOSTILE_SHOWN} = "{MARKUP}"', "1, 2, 3", "1", re.compile(r"\d+ B")]
         )
         nodes.running[3].send_signal(signal.SIGSTOP)
-        expect(page.locator("#silent")).to_contain_text("Node 3 did not answer")
+        expect(page.locator("#problems")).to_contain_text("node 3 does not answer")
         expect(page.locator("#partitions td").nth(2)).to_have_text("1, 2")
         self.finish(page, "tables")
 
@@ -216,6 +227,12 @@ class PageTest(OperationsTest):
         report["blocked"] = 2
         report["capture"] = "no full backup is known"
         state["cluster_name"] = MARKUP
+        hot = {"table": "t" * 200, "partition": "abridged", "rate": 1, "unfinished": 0}
+        report["hot"] = [hot | {"token": "1"}, hot | {"token": "2"}]
+        rates = {"fast": 5, "medium": 0, "slow": 0, "ephemeral": 0, "recovery": 0, "failed": 0}
+        report["history"] = [{"at_ms": 1e12, "rates": rates, "p50_us": 1, "p99_us": 1}]
+        other = {"id": 2, "report": report, "error": None}
+        state["nodes"].append(other)
         page = self.browse(color_scheme="dark")
         page.route("**/cluster/*", lambda route: route.fulfill(json=state))
         page.goto(f"http://{HOST}:{port}/console")
@@ -224,6 +241,13 @@ class PageTest(OperationsTest):
         expect(page.locator("#work")).to_contain_text("node 1 has 2 of 5 shards")
         expect(page.locator("#work")).to_contain_text("node 1: no full backup is known")
         expect(page.locator("h1")).to_have_text(MARKUP)
+        expect(page.locator("#hot code")).to_have_count(2)
+        self.assertTrue(page.locator("section:has(#hot)").evaluate("card => card.scrollWidth <= card.clientWidth"))
+        expect(page.locator("#health")).to_have_text("ready")
+        other |= {"report": None, "error": "it was silent"}
+        expect(page.locator("#health")).to_have_text("degraded")
+        expect(page.locator("#silent")).to_have_text("Node 2 did not answer: it was silent.")
+        expect(page.locator("#throughput .legend")).to_contain_text("applied 10")
         self.finish(page, "blocked")
 
         partition = {"key": None, "token": "-9223372036854775807", "entries": 1, "bytes": 2048}

@@ -142,5 +142,8 @@ export function listing(id, listed) {
       ? element("table", "", element("thead", "", element("tr", "", ...headings)), element("tbody", "", ...lines))
       : element("p", "faint", rows.length > 0 ? "Nothing matches the filter." : empty);
   const cut = matching.length > ROWS_MAX ? [`The first ${ROWS_MAX} of ${number(matching.length)} rows.`] : [];
+  const buttons = () => [...document.querySelectorAll(`#${id} button`)];
+  const focused = buttons().findIndex((button) => button.matches(":focus"));
   show(id, content, ...[...cut, ...notes].map((note) => element("p", "faint note", note)));
+  /** @type {HTMLElement | undefined} */ (buttons()[focused])?.focus({ preventScroll: true });
 }

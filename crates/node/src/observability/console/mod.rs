@@ -89,7 +89,8 @@ impl Console {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            self.history.borrow_mut().sample(self.observer.time.now(), &self.observer.workers.counters().ends);
+            // The cluster time is long past until the peers confirm it.
+            self.history.borrow_mut().sample(self.observer.time.system(), &self.observer.workers.counters().ends);
         }
     }
 
@@ -126,7 +127,7 @@ impl Console {
     async fn report(&self, page: Page) -> Option<Rc<Value>> {
         let observer = &*self.observer;
         let collect = async {
-            let report = match page {
+            let mut report = match page {
                 Page::Overview => state::collect(observer, &self.history).await?,
                 Page::Statements => report::statements(observer),
                 Page::Slow => report::slow_statements(observer),
@@ -134,6 +135,11 @@ impl Console {
                 Page::Tables => report::tables(observer).await,
                 Page::Requests => report::requests(observer).await?,
             };
+            // Every page shows the health of all nodes.
+            let mut heading = state::heading(&observer.snapshot(0).await?);
+            for field in ["level", "problems"] {
+                report[field] = heading[field].take();
+            }
             Some(Rc::new(report))
         };
         self.pages[page as usize].own.get(collect).await

@@ -8,6 +8,7 @@ import { clock, duration, element, grouped, number, show, size, sum, table } fro
 const CHAINS_MAX = 5;
 const LINKS_MAX = 6;
 const HOT_KEYS_MAX = 8;
+const POINTS_MAX = 300;
 /** Nodes take their points at different moments, and a report may be a second old. */
 const POINT_DISTANCE_MAX_MS = 2500;
 const COLOURS = ["#2f74d0", "#e08a1e", "#8e5bc9", "#1fa187", "#cf5fa0", "#7f8b2b", "#3aa9d6", "#9c6b4e"];
@@ -99,11 +100,25 @@ function drawCharts(points) {
   chart("paths", points, shares, 100);
 }
 
-/** The sum of the nodes' rates at each point of the longest history, and the highest of their latencies.
- * @type {(reports: Reports<State>) => Point[]} */
-function combinedHistory(reports) {
-  const histories = reports.map(({ report }) => report.history).sort((one, other) => other.length - one.length);
-  return (histories[0] ?? []).map(({ at_ms }) => {
+/** The points of each node. They outlast it, so that the past stays when a node stops or restarts.
+ * @type {Map<number, Point[]>} */
+const pasts = new Map();
+
+/** @type {(overview: Overview) => void} */
+function remember({ nodes }) {
+  for (const { id, report } of nodes) {
+    const points = report?.history ?? [];
+    const older = (pasts.get(id) ?? []).filter(({ at_ms }) => at_ms < (points[0]?.at_ms ?? Infinity));
+    pasts.set(id, [...older, ...points].slice(-POINTS_MAX));
+  }
+}
+
+/** The sum of the nodes' rates at each point of the longest current history, and the highest of their latencies.
+ * @type {(reports: Reports<State>, ids: number[]) => Point[]} */
+function combinedHistory(reports, ids) {
+  const histories = ids.map((id) => pasts.get(id) ?? []);
+  const current = reports.map(({ id }) => pasts.get(id) ?? []).sort((one, other) => other.length - one.length);
+  return (current[0] ?? []).map(({ at_ms }) => {
     const distance = (/** @type {Point} */ point) => Math.abs(point.at_ms - at_ms);
     const points = histories.flatMap((history) => {
       const near = history.filter((point) => distance(point) <= POINT_DISTANCE_MAX_MS);
@@ -174,14 +189,14 @@ function drawVitals(reports) {
   /** @type {(value: number | null | undefined, format: (value: number) => string) => string} */
   const figure = (value, format) => (typeof value === "number" ? format(value) : "–");
   const rows = reports.map(({ id, report: { vitals } }) => {
-    const votes = Object.entries(vitals?.vote_us ?? {}).map(([node, us]) => `${node}: ${figure(us, duration)}`);
+    const votes = Object.entries(vitals.vote_us).map(([node, us]) => `${node}: ${figure(us, duration)}`);
     return [
       swatch(colourOf(id), String(id)),
-      figure(vitals?.cpu_us_per_second, (us) => `${number(us / 1e4)} %`),
-      figure(vitals?.memory_bytes, size),
-      figure(vitals?.disk_free_bytes, size),
-      figure(vitals?.sync_us, duration),
-      figure(vitals?.read_us, duration),
+      figure(vitals.cpu_us_per_second, (us) => `${number(us / 1e4)} %`),
+      figure(vitals.memory_bytes, size),
+      figure(vitals.disk_free_bytes, size),
+      figure(vitals.sync_us, duration),
+      figure(vitals.read_us, duration),
       votes.join(", ") || "–",
     ];
   });
@@ -259,9 +274,9 @@ function drawWork(reports, { listing }) {
  * @type {(reports: Reports<State>) => void} */
 function drawHot(reports) {
   const keys = reports.flatMap(({ report }) => report.hot).sort((one, other) => other.rate - one.rate);
-  const hottest = grouped(keys, (key) => [key.table, key.partition]).slice(0, HOT_KEYS_MAX);
+  const hottest = grouped(keys, (key) => [key.table, key.partition, key.token]).slice(0, HOT_KEYS_MAX);
   const rows = hottest.map(([key]) => [
-    key.table,
+    element("div", "wraps", key.table),
     element("code", "", key.partition),
     number(key.rate),
     number(key.unfinished),
@@ -287,9 +302,10 @@ function drawCaught(reports) {
   document.getElementById("caught")?.parentElement?.classList.toggle("unused", !applies);
 }
 
-/** @type {(reports: Reports<State>, overview: Overview) => void} */
-export function drawOverview(reports, overview) {
-  drawCharts(combinedHistory(reports));
+/** @type {(reports: Reports<State>, overview: Overview, ids: number[]) => void} */
+export function drawOverview(reports, overview, ids) {
+  remember(overview);
+  drawCharts(combinedHistory(reports, ids));
   drawCluster(overview);
   drawVitals(reports);
   drawHot(reports);

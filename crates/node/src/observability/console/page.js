@@ -10,8 +10,8 @@ import { drawRequests, drawSlowStatements, drawStatements } from "./statements.j
 const POLL_MS = 2000;
 const TIMEOUT_MS = 6000;
 
-/** Each page knows the type of its reports.
- * @type {Map<string, (reports: any, whole: any) => void>} */
+/** Each page knows the type of its reports. `ids` are the chosen nodes, including those without a report.
+ * @type {Map<string, (reports: any, whole: any, ids: number[]) => void>} */
 const PAGES = new Map(
   Object.entries({
     overview: drawOverview,
@@ -36,7 +36,8 @@ let polls = 0;
 
 /** @type {(whole: Whole<Partial<Heading>>) => void} */
 function drawHealth({ node, level, not_ready, problems, nodes }) {
-  if (level === "well") show("health", element("span", "good", "ready"));
+  const isWell = nodes.every(({ report }) => report && (report.level ?? "well") === "well");
+  if (level === "well" && isWell) show("health", element("span", "good", "ready"));
   else if (not_ready) show("health", element("span", "bad", `not ready: ${not_ready}`));
   else show("health", element("span", "warn", "degraded"));
 
@@ -52,7 +53,8 @@ function drawHealth({ node, level, not_ready, problems, nodes }) {
   const distinct = grouped([...own, ...reported], (problem) => [problem.condition, problem.node ?? problem.detail]);
   show("problems", ...distinct.map(([{ detail }]) => element("li", "", detail)));
 
-  const silent = nodes.filter(({ report }) => !report);
+  const down = distinct.filter(([{ condition }]) => condition === "node_down").map(([problem]) => problem.node);
+  const silent = nodes.filter(({ id, report }) => !report && !down.includes(id));
   show("silent", ...silent.map(({ id, error }) => element("li", "", `Node ${id} did not answer: ${error}.`)));
 }
 
@@ -66,15 +68,23 @@ function offerNodes(ids) {
   chooser.replaceChildren(...values.map(option));
 }
 
-function draw() {
-  if (!whole) return;
+/** @type {(whole: Whole<Partial<Heading>>) => void} */
+function drawHeading(whole) {
   document.title = `node ${whole.node} · ${whole.cluster_name}`;
   show("title", whole.cluster_name);
   show("subtitle", `node ${whole.node} · accordd ${whole.version}`);
   drawHealth(whole);
   offerNodes(whole.nodes.map(({ id }) => id));
-  const chosen = whole.nodes.filter(({ id, report }) => report && ["", String(id)].includes(chooser.value));
-  PAGES.get(page)?.(chosen, whole);
+}
+
+function draw() {
+  if (!whole) return;
+  const ids = whole.nodes.map(({ id }) => id).filter((id) => ["", String(id)].includes(chooser.value));
+  const reports = whole.nodes.filter(({ id, report }) => report && ids.includes(id));
+  // Without a report, a page would say that there is nothing to list.
+  main.hidden = reports.length === 0;
+  show("absent", ...(main.hidden ? [element("li", "", `No figures, because node ${ids} did not answer.`)] : []));
+  PAGES.get(page)?.(reports, whole, ids);
   main.classList.remove("stale");
 }
 
@@ -99,7 +109,8 @@ async function poll() {
       const selection = getSelection();
       // Drawing would undo a selection that the viewer is about to copy.
       const isSelecting = whole && selection?.type === "Range" && main.contains(selection.anchorNode);
-      whole = JSON.parse(text);
+      whole = /** @type {Whole<Partial<Heading>>} */ (JSON.parse(text));
+      drawHeading(whole);
       if (!isSelecting) draw();
     } else {
       drawFailure(text.trim());

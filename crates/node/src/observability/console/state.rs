@@ -91,7 +91,7 @@ fn hot_key(schema: &Schema, HotKey { key, transactions, unfinished }: &HotKey) -
         None => return None,
     };
     Some(
-        json!({ "table": table, "partition": partition, "rate": *transactions as f64 / HOT_SECONDS as f64, "unfinished": unfinished }),
+        json!({ "table": table, "partition": partition, "token": key.routing.token.0.to_string(), "rate": *transactions as f64 / HOT_SECONDS as f64, "unfinished": unfinished }),
     )
 }
 

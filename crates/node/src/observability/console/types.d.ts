@@ -59,19 +59,17 @@ export interface Vitals {
 
 export interface State extends Heading {
   history: Point[];
-  /** A node before 0.5.0 sends none. */
-  vitals?: Vitals;
-  hot: { table: string; partition: string; rate: number; unfinished: number }[];
+  vitals: Vitals;
+  hot: { table: string; partition: string; token: string; rate: number; unfinished: number }[];
   blocked: number;
   waits: Wait[];
   catch_up_remaining: number;
   backups: number;
-  /** The ages of the continuous backup, as a sentence. A node of 0.3.0 sends none. */
-  capture?: string | null;
+  /** The ages of the continuous backup, as a sentence. */
+  capture: string | null;
   hint_bytes: number;
   repair: { remaining: number; compared: number; fetched: number; failures: string[] };
-  /** A node before 0.6.0 sends none. */
-  has_hardened_tables?: boolean;
+  has_hardened_tables: boolean;
   caught: { culprit: string; what: string; at_ms: number; records: number }[];
 }
 
