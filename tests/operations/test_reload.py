@@ -6,6 +6,7 @@ import shutil
 import signal
 import socket
 import ssl
+import sys
 
 from ..launcher import TIMEOUT_S
 from .support import HOST, Nodes, OperationsTest, replication, wait_until
@@ -112,9 +113,19 @@ class ReloadTest(OperationsTest):
             pipe.unlink()
             pipe.write_text(f'{text}\n[check]\nperiod = "9d"\n')
             file.write(text)
-        self.assertEqual(systemd.recv(100), b"READY=1\n")
+        self.assertEqual(systemd.recv(100), b"READY=1\nSTATUS=running\n")
         socket.create_connection((HOST, nodes.client_port(1))).close()
         self.box.await_output(node, "node-1.log", "applied: [check] period")
+
+    def test_systemd_learns_that_a_new_node_waits_to_be_added(self) -> None:
+        nodes = Nodes(self.box, "c", 1).start()
+        nodes.prepare_joiner(2)
+        systemd = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        is_abstract = sys.platform == "linux"
+        systemd.bind("\0" * is_abstract + str(self.box.dir / "notify"))
+        systemd.settimeout(TIMEOUT_S)
+        nodes.serve(2, env={"NOTIFY_SOCKET": "@" * is_abstract + str(self.box.dir / "notify")})
+        self.assertRegex(systemd.recv(4096), b"^READY=1\nSTATUS=waiting to join the cluster: .*\n$")
 
     def test_a_watched_file_needs_no_signal(self) -> None:
         nodes = Nodes(self.box, "c", 1)

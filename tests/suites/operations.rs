@@ -264,6 +264,7 @@ python_tests! { rejoin = "tests.operations.test_rejoin.RejoinTest":
 python_tests! { reload = "tests.operations.test_reload.ReloadTest":
     a_node_applies_what_it_can_and_status_compares_the_nodes,
     a_sighup_during_the_start_is_served_after_it_and_systemd_learns_of_the_start,
+    systemd_learns_that_a_new_node_waits_to_be_added,
     a_watched_file_needs_no_signal,
     the_files_of_a_projected_volume_are_read_again,
 }

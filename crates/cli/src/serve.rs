@@ -2,6 +2,7 @@
 
 mod lost;
 mod reloads;
+mod systemd;
 
 use super::OK;
 use node::Error;
@@ -10,7 +11,6 @@ use node::{
     fallback_reason, keep_tls_current, stop_process,
 };
 use reloads::Reloads;
-use sd_notify::NotifyState;
 use settings::Config;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -70,7 +70,12 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         return Ok(OK);
     }
     abort_on_panic();
-    let setup = NodeSetup { probe: std::env::current_exe().ok(), ..NodeSetup::from_files(Arc::new(config), id)? };
+    // Whoever starts a new node adds it only after the start has returned.
+    let setup = NodeSetup {
+        probe: std::env::current_exe().ok(),
+        on_waiting: systemd::report_ready,
+        ..NodeSetup::from_files(Arc::new(config), id)?
+    };
     #[cfg(any(feature = "bench", feature = "mutants"))]
     let setup =
         NodeSetup { interceptor: args.misbehave.then(|| Box::new(quorum::forger::Forger::default()) as _), ..setup };
@@ -147,9 +152,7 @@ async fn serve(file: ConfigFile, reloads: Reloads, setup: NodeSetup, rebuilds: b
         () = either(&mut terminate, &mut interrupt) => return Ok(OK),
     };
     // A node becomes ready for clients only with its peers, whose start must not wait for this one's.
-    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
-        warn!("cannot tell systemd that the node has started: {error}");
-    }
+    systemd::report_ready("running");
     tokio::select! {
         () = either(&mut terminate, &mut interrupt) => {}
         () = node.follow(file, reloads) => {}

@@ -42,6 +42,8 @@ pub struct NodeSetup {
     pub interceptor: Option<Box<dyn Interceptor>>,
     /// The program that checks the hints in a process of its own before the node opens them.
     pub probe: Option<PathBuf>,
+    /// Gets the reason while a new node waits to join its cluster.
+    pub on_waiting: fn(&str),
 }
 
 /// How the configuration file compared with the running node at the last reload.
@@ -77,7 +79,19 @@ impl NodeSetup {
             fetch_successors(contacts(&config, id), &endpoint)?;
             check_periods(&config, &endpoint)?;
         }
-        Ok(Self { config, id, endpoint, records, tls, data_dir, clock, admin, interceptor: None, probe: None })
+        Ok(Self {
+            config,
+            id,
+            endpoint,
+            records,
+            tls,
+            data_dir,
+            clock,
+            admin,
+            interceptor: None,
+            probe: None,
+            on_waiting: |_| {},
+        })
     }
 
     pub(crate) fn dialler(&self) -> Dialler {

@@ -185,6 +185,7 @@ impl LocalCluster {
             admin: keygen::parse_admin_public(&self.keys.admin_public).ok(),
             interceptor: None,
             probe: None,
+            on_waiting: |_| {},
         })
     }
 

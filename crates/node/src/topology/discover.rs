@@ -135,7 +135,9 @@ pub(crate) async fn wait_for_cluster(setup: &NodeSetup) -> Result<Option<Cluster
         reasons.sort_unstable();
         if logged != reasons.join("; ") {
             logged = reasons.join("; ");
-            info!("waiting to join the cluster: {logged}");
+            let status = format!("waiting to join the cluster: {logged}");
+            info!("{status}");
+            (setup.on_waiting)(&status);
         }
         sleep(RETRY_PAUSE).await;
     }
