@@ -17,7 +17,7 @@ use quorum_protocol::hardened::Mutant;
 use quorum_protocol::message::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
-const HAS_VIEWS: &str = "a table of the batch has just got a view, a unique index or row images; write it separately";
+const HAS_VIEWS: &str = "the batch writes a table which has a view, a unique index or row images; write it separately";
 
 #[derive(Debug, Default)]
 pub(super) struct OlderBatches {
