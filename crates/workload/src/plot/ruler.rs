@@ -44,7 +44,8 @@ impl Ruler {
                 (if low == 0.0 { low } else { low - HEADROOM * span }, high + HEADROOM * span)
             }
             Scale::Log => {
-                let first = low.log10().floor();
+                // A label has six decimals.
+                let first = low.log10().floor().max(-6.0);
                 (10f64.powf(first), 10f64.powf(high.log10().ceil().max(first + 1.0)))
             }
             Scale::Nines => (0.0, NINES[2..].iter().copied().find(|tick| *tick >= high).unwrap_or(NINES[8])),
