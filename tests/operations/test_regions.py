@@ -293,8 +293,8 @@ class OutageTest(OperationsTest):
         wait_until("the nodes have left", lambda: nodes.listing("b")["nodes"][0]["state"] == "left")
         self.assertEqual(re.findall(r"(?m)^(\d) ", self.box.run(*abandon)), ["3", "4", "5"], "a repeat succeeds")
         self.assertEqual(nodes.cql("INSERT INTO home.t (p, n) VALUES (2, 5); SELECT p FROM home.t"), ["2"])
-        warned = self.box.attempt(*status)
-        self.assertIn("keyspace home asks for replicas in a data centre that has no nodes", warned.stdout)
+        # `status` does not warn of it here, because the files of `accordd dev` allow such keyspaces.
+        self.assertEqual(nodes.metric(3, "accordd_missing_data_centre"), 2, "home and k")
         load.stop()
         self.assert_strictly_serializable(load)
 

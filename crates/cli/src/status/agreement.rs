@@ -59,3 +59,17 @@ fn names(ids: &[u32]) -> String {
     let plural = if ids.len() == 1 { "" } else { "s" };
     format!("node{plural} {}", Vec::from_iter(ids.iter().map(u32::to_string)).join(", "))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_data_centre_gets_a_warning_unless_the_cluster_allows_it() {
+        let mut node = NodeStatus { lack_data_centres: vec!["home".to_owned()], ..NodeStatus::default() };
+        let [warning] = &warnings(std::slice::from_ref(&node))[..] else { panic!("not one warning") };
+        assert!(warning.starts_with("keyspace home asks for replicas in a data centre that has no nodes"), "{warning}");
+        node.settings.insert(ALLOW_MISSING.to_owned(), "true".to_owned());
+        assert_eq!(warnings(&[node]), Vec::<String>::new());
+    }
+}
