@@ -260,9 +260,16 @@ class FilesTest(unittest.TestCase):
     def test_a_file_without_a_header_needs_a_list_if_the_declared_order_fits_too(self) -> None:
         table = self.table("id int PRIMARY KEY, name text, email text")
         said = self.load(table, "1,Ann,a@x.org\n", code=1)
-        self.assertRegex(said, r"(?s)nothing was loaded.*set the list of columns.*with columns \(id, name, email\)")
+        self.assertRegex(said, r"(?s)nothing was loaded.*set the list of columns to .*with columns \(id, name, email\)")
         self.load(f"{table} (id, name, email)", "1,Ann,a@x.org\n")
         self.assertEqual(self.rows(table), [[1, "a@x.org", "Ann"]])
+
+    def test_a_stray_decimal_comma_does_not_turn_fractions_into_thousands(self) -> None:
+        for fraction in ["0.750", "-0.750", "1234.567"]:
+            with self.subTest(fraction):
+                table = self.table(PRICES)
+                self.assertIn("DECIMALSEP", self.load(table, f"sku;price\nlamp;{fraction}\ndesk;12,50\n", code=1))
+                self.assertEqual(self.rows(table), [])
 
     def test_different_keys_that_would_become_equal_load_nothing(self) -> None:
         for kind, other, keys in [

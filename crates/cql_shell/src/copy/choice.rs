@@ -185,10 +185,12 @@ impl Survey<'_> {
         };
         let pairs = chosen.settings().into_iter().zip(rival.settings());
         let settings: (Vec<_>, Vec<_>) = pairs.filter(|(ours, theirs)| ours != theirs).unzip();
+        // Without a header, neither order of the columns is the likelier one.
+        let is_order_open = chosen.header_line == 0 && rival.role == Role::Loadable;
         for (name, value) in &settings.0 {
             push_new(
                 &mut difference.options,
-                if *name == COLUMNS { format!("{name} {value}") } else { (*name).to_owned() },
+                if *name == COLUMNS && !is_order_open { format!("{name} {value}") } else { (*name).to_owned() },
             );
         }
         for ((role, settings), outcome) in

@@ -116,7 +116,11 @@ fn without_separators<'a>(text: &'a str, options: &Options) -> Result<Cow<'a, st
     let is_separator =
         |c: char| options.thousands_separator.is_some_and(|given| c == given || given == ' ' && c.is_whitespace());
     let digits = whole.replace(is_separator, "");
-    if digits.contains('.') || whole.rsplit_once(is_separator).is_some_and(|(_, group)| group.len() != 3) {
+    // `0.750` and `1234.567` are fractions in any form.
+    let first = whole.trim_start_matches(['-', '+']).split_once(is_separator);
+    let starts_badly = first.is_some_and(|(group, _)| !(1..=3).contains(&group.len()) || group.starts_with('0'));
+    let ends_badly = whole.rsplit_once(is_separator).is_some_and(|(_, group)| group.len() != 3);
+    if digits.contains('.') || starts_badly || ends_badly {
         return Err(format!("the separators of '{text:.60}' do not match DECIMALSEP and THOUSANDSSEP"));
     }
     Ok(Cow::Owned(digits + &fraction.replace(options.decimal_separator(), ".")))
