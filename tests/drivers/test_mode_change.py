@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from cassandra import ConsistencyLevel, InvalidRequest, OperationTimedOut, Timeout, Unavailable
+from cassandra import ConsistencyLevel, InvalidRequest, OperationTimedOut, Timeout, Unavailable, WriteTimeout
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
 from cassandra.concurrent import execute_concurrent
 from cassandra.connection import ConnectionException
@@ -348,7 +348,16 @@ class Interruptions(ModeChange):
         with self.assertRaisesRegex(InvalidRequest, "use BEGIN UNLOGGED BATCH"):
             self.cql(2, "QUORUM", f"BEGIN {edit}")
         self.assertEqual(self.cql(3, "QUORUM", "SELECT l FROM q.t"), [([7],)] * 100)
-        self.cql(2, "QUORUM", f"BEGIN UNLOGGED {edit}")
+
+        def applies() -> bool:
+            # The batch covers every range, and node 2 may not have learned of the last freeze. A repeat is harmless.
+            try:
+                self.cql(2, "QUORUM", f"BEGIN UNLOGGED {edit}")
+            except WriteTimeout:
+                return False
+            return True
+
+        wait_until("the unlogged batch is applied", applies)
         self.assertEqual(self.cql(3, "QUORUM", "SELECT l FROM q.t"), [(None,)] * 100)
         self.assertEqual(self.cql(3, "QUORUM", "SELECT p FROM q.done"), [])
         self.check_batches_act_as_their_statements_do_alone()
