@@ -118,6 +118,15 @@ impl Inquiring {
         self.conclude_if_all_heard(subject, env)
     }
 
+    /// Whether a quorum can still reply if the `failed` nodes do not.
+    pub(super) fn can_finish_without(&self, failed: &NodeSet) -> bool {
+        let mut tracker = self.tracker.clone();
+        for node in failed.union(&self.unreachable).iter() {
+            tracker.fail(node);
+        }
+        !tracker.is_impossible()
+    }
+
     /// Stops waiting for `from`, which is unreachable.
     pub(super) fn on_unavailable<H: Hooks>(
         &mut self,

@@ -157,6 +157,15 @@ fn recovering_node_retains_the_outcome() {
     assert_eq!(word(&stage), Some(Status::Invalidated));
 }
 
+#[test]
+fn an_inquirer_that_reaches_no_quorum_leaves_the_recovery_to_others() {
+    let mut stage = Stage::named(id(5), vec![key(1)]);
+    for (failed, proceeds) in [(NodeSet::new(), true), (nodes(3..=3), true), (nodes(2..=3), false)] {
+        stage.turn(vec![CoordinatorInput::Suspicions(Arc::new(Suspicions { failed, ..Suspicions::default() }))]);
+        assert_eq!(stage.coordinator.is_coordinating(id(5), NodeId(2)), proceeds);
+    }
+}
+
 fn at_key(number: u8, status: Status) -> SliceReport {
     SliceReport { keys: Participants::of_keys(vec![key(number)]), ..slice(status) }
 }
