@@ -58,3 +58,25 @@ fn a_builder_takes_over_only_while_the_one_before_it_makes_no_progress() {
     assert_eq!(seconds_at_work, [4], "it waits once for each of the two, and not again for the next stage");
     assert_eq!(world.schema().table("bank", "by_g").unwrap().build(), Build::Done);
 }
+
+#[test]
+fn each_further_builder_waits_only_for_a_first_report_of_the_one_before() {
+    let mut world = World::new();
+    world.ok("CREATE TABLE narrow (p int PRIMARY KEY, g int)");
+    world.ok("INSERT INTO narrow (p, g) VALUES (1, 7)");
+    world.ok("CREATE MATERIALIZED VIEW by_g AS SELECT * FROM narrow \
+              WHERE g IS NOT NULL AND p IS NOT NULL PRIMARY KEY (g, p)");
+    let mut first = Builder::new(u64::MAX);
+    while world.schema().table("bank", "by_g").unwrap().build() == Build::Announced {
+        let Some(BuildTask::Transact(bound)) = first.poll(Micros(0), &world.schema(), &|_, _, _| true) else {
+            panic!("the first builder does not begin the copy")
+        };
+        first.on_result(Micros(0), TaskResult::Executed(world.run_body(&bound.keys, &bound.body)));
+    }
+    let takes_over_at = |rank| {
+        let mut builder = Builder::new(u64::MAX);
+        builder.set_rank(rank);
+        (0..60).find(|second| builder.poll(Micros::from_secs(*second), &world.schema(), &|_, _, _| true).is_some())
+    };
+    assert_eq!([1, 2, 3].map(takes_over_at), [Some(15), Some(22), Some(29)]);
+}

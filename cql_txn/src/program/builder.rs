@@ -29,7 +29,7 @@ const RETRY_PAUSE: Micros = Micros::from_millis(200);
 /// By then the replicas that are up know that a table has lost its last view.
 const RELEASE_DELAY: Micros = Micros::from_secs(5);
 
-/// How long a builder waits for each one of a lower rank: to report on a copy, and to take any other step.
+/// How long a builder waits for the one of the lowest rank: to report on a copy, and to take any other step.
 const COPY_TIMEOUT: Micros = Micros(3 * REPORT_PERIOD.0);
 const STEP_TIMEOUT: Micros = Micros::from_secs(2);
 
@@ -337,13 +337,17 @@ impl Builder {
 
 impl Job {
     fn is_turn_of(&self, rank: u64, now: Micros) -> bool {
-        let timeout = if self.stage == Stage::Copying { COPY_TIMEOUT } else { STEP_TIMEOUT };
+        // A successor's first report is due after one period, so the next one need not wait for a whole timeout.
+        let (first, further) = match self.stage {
+            Stage::Copying => (COPY_TIMEOUT, REPORT_PERIOD + STEP_TIMEOUT),
+            _ => (STEP_TIMEOUT, STEP_TIMEOUT),
+        };
         let before = match self.lead {
             Lead::Own => 0,
             Lead::Unknown => rank,
             Lead::Other => rank.max(1),
         };
-        before == 0 || now >= self.stored.1 + Micros(before * timeout.0)
+        before == 0 || now >= self.stored.1 + first + Micros((before - 1) * further.0)
     }
 
     fn copy_next(&mut self, now: Micros, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Progress {
