@@ -40,6 +40,7 @@ impl Ghost {
     }
 
     /// Checks that at `own`, the store has already applied all committed conflicting transactions that execute before `id`.
+    /// The new replicas of an abandoned shard start without the writes of earlier ones.
     fn check_order(&mut self, at: At, id: TxnId, own: &[Key]) {
         let Some(Decision::Commit(time)) = self.txn(id).decided else { return };
         let (seen, mut unapplied) = self.unapplied.remove(&at).unwrap_or_default();
@@ -58,6 +59,7 @@ impl Ghost {
                     && takes_part(shard, at.0, *other)
                     && conflict(id, *other)
                     && has_key(*other)
+                    && !self.is_abandoned(*other, key)
                     && !self.applied_early.contains(&(at, *other, key.clone()))
             };
             missing = missing.or(unapplied.iter().find(is_missing).map(|(other, _)| *other));
