@@ -71,6 +71,16 @@ class RegionsTest(OperationsTest):
         nodes[0].kill()
         self.assert_writes_cross_regions(2)
 
+    def test_a_restore_ends_although_a_region_has_more_nodes_than_replicas_of_the_metadata(self) -> None:
+        self.dev("--regions=east,west=2,north", "--round-trip=2ms")
+        self.cql(1, f"{SCHEMA}; INSERT INTO k.t (p) VALUES (7)")
+        contact = f"--contact={HOST}:{self.port}"
+        # The metadata leaves one of the nodes in the west.
+        self.box.run("node", contact, "list", "--wait")
+        self.box.run("backup", "create", "b", contact)
+        self.box.run("backup", "restore", "b", contact, "--table=k.t", "--as=k.copy")
+        self.assertEqual(self.cql(4, "SELECT p FROM k.copy"), ["7"])
+
     def test_mistakes_are_refused_and_create_nothing(self) -> None:
         for pattern, *options in [
             ("names east twice", "--regions=east,east"),

@@ -306,6 +306,7 @@ python_tests! { indexes = "tests.operations.test_indexes.IndexTest":
 python_tests! { dev_regions = "tests.operations.test_dev_regions.RegionsTest":
     regions_are_distant_and_one_can_be_cut_off,
     separate_processes_use_the_same_links,
+    a_restore_ends_although_a_region_has_more_nodes_than_replicas_of_the_metadata,
     mistakes_are_refused_and_create_nothing,
 }
 

@@ -99,7 +99,10 @@ pub(crate) async fn await_placement(nodes: &mut Nodes) -> Result<i64, Error> {
             .values()
             .zip(all.values().skip(1))
             .all(|(one, next)| (&one.metadata, &one.schema) == (&next.metadata, &next.schema));
-        if let Some(placement) = backup::placement(cluster, schema).filter(|_| is_agreed && !cluster.has_work(schema)) {
+        // A description leaves this flag out, but every cluster spreads its metadata over its data centres or racks.
+        let mut spread = cluster.clone();
+        spread.metadata.is_spread = true;
+        if let Some(placement) = backup::placement(cluster, schema).filter(|_| is_agreed && !spread.has_work(schema)) {
             return Ok(placement);
         }
         reporter.report(|| "waiting for the cluster to place the keyspaces".to_owned());

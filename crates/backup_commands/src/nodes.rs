@@ -125,8 +125,24 @@ fn decode(reply: &[u8]) -> Result<Reply, String> {
     reply.map_err(plain)
 }
 
-async fn connect(target: &Target, address: &str) -> Result<(Connection, Description), Error> {
+/// Which nodes a command connects to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// All that answer within the usual timeout.
+    Usual,
+    /// Only those that are [prompt](Nodes::is_prompt). Each frozen one would cost a whole timeout.
+    Short,
+}
+
+async fn is_prompt(connection: &Connection) -> bool {
+    connection.relay(cluster::encode(&PREFIX, &Request::Version), PROMPT_TIMEOUT).await.is_ok()
+}
+
+async fn connect(target: &Target, address: &str, patience: Patience) -> Result<(Connection, Description), Error> {
     let connection = target.network.connect(address).await?;
+    if patience == Patience::Short && !is_prompt(&connection).await {
+        return Err(Error::Unavailable(format!("{address} does not answer")));
+    }
     match ask(&target.env, &connection, &target.describe()).await {
         Ok(Reply::Described(description)) => Ok((connection, description)),
         Ok(_) => Err(Error::Failed(format!("{address}: the reply is malformed"))),
@@ -136,10 +152,10 @@ async fn connect(target: &Target, address: &str) -> Result<(Connection, Descript
 }
 
 /// The first contact that answers.
-async fn first_contact(target: &Target) -> Result<(Connection, Description), Error> {
+async fn first_contact(target: &Target, patience: Patience) -> Result<(Connection, Description), Error> {
     let mut failures = Vec::new();
     for address in &target.contacts {
-        match connect(target, address).await {
+        match connect(target, address, patience).await {
             Ok(found) if target.cluster_id.as_ref().is_none_or(|id| *id == found.1.cluster_id) => return Ok(found),
             Ok(_) => failures.push(Error::Config(format!("{address} is in another cluster than that of --config"))),
             Err(error) => failures.push(error),
@@ -156,7 +172,7 @@ async fn first_contact(target: &Target) -> Result<(Connection, Description), Err
 impl Nodes {
     /// Learns the members from the first contact that answers, and connects to all of them.
     pub(crate) async fn connect(target: &Target) -> Result<Self, Error> {
-        let mut nodes = Self::connect_quietly(target).await?;
+        let mut nodes = Self::connect_quietly(target, Patience::Usual).await?;
         nodes.is_logging = true;
         for (node, why) in nodes.failures.clone() {
             nodes.fail(node, why);
@@ -165,8 +181,8 @@ impl Nodes {
     }
 
     /// For a capture, which connects again and again while a node is down.
-    pub(crate) async fn connect_quietly(target: &Target) -> Result<Self, Error> {
-        let (connection, first) = first_contact(target).await?;
+    pub(crate) async fn connect_quietly(target: &Target, patience: Patience) -> Result<Self, Error> {
+        let (connection, first) = first_contact(target, patience).await?;
         let cluster = target.hardened_only.clone().map_or_else(|| Cluster::decode(&first.metadata), Ok);
         let cluster = cluster.map_err(Error::Failed)?;
         let mut nodes = Self {
@@ -181,7 +197,7 @@ impl Nodes {
             cluster,
         };
         let others = Vec::from_iter(nodes.members().filter(|(node, _)| *node != first.node));
-        let connected = join_all(others.iter().map(|(_, address)| connect(target, address))).await;
+        let connected = join_all(others.iter().map(|(_, address)| connect(target, address, patience))).await;
         for ((node, address), connected) in others.into_iter().zip(connected) {
             match connected {
                 Ok((connection, found)) if found.node == node && found.cluster_id == nodes.cluster_id => {
@@ -270,7 +286,7 @@ impl Nodes {
     /// Whether `node` answers a trivial request soon. If not, it may be frozen, and a real request would wait for long.
     pub(crate) async fn is_prompt(&self, node: NodeId) -> bool {
         let Some(connection) = self.connections.get(&node) else { return false };
-        connection.relay(cluster::encode(&PREFIX, &Request::Version), PROMPT_TIMEOUT).await.is_ok()
+        is_prompt(connection).await
     }
 
     /// The nodes that have not failed.

@@ -4,7 +4,7 @@ use super::Capture;
 use super::session;
 use super::state::Task;
 use crate::archive::{folder_at, time_of_folder};
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Patience};
 use crate::omissions::{self, Tolerance};
 use crate::point::Purpose;
 use crate::text::{self, date};
@@ -96,7 +96,7 @@ impl Fulls<'_> {
             problems.clear(Task::Full);
             return Ok(());
         }
-        let nodes = session::connect(self.capture).await?;
+        let nodes = session::connect(self.capture, Patience::Usual).await?;
         let has_failed = self.has_failed_copy;
         let tolerance =
             Tolerance { hindered: state.borrow().hindered.clone(), has_failed, spares_hardened: has_failed };

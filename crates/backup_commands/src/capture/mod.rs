@@ -16,7 +16,7 @@ mod session;
 mod state;
 
 use crate::effects::Pending;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Patience};
 use crate::ownership::{self, Ownership};
 use crate::parts::schema_of;
 use crate::text::{self, date};
@@ -219,7 +219,7 @@ impl Capture {
     }
 
     async fn open(&self, id: BackupId, is_first: bool) -> Result<(Writer, Archive), Error> {
-        let mut nodes = session::connect(self).await?;
+        let mut nodes = session::connect(self, Patience::Short).await?;
         if let Err(mistake @ Error::Config(_)) = Attested::fetch(&nodes).await {
             return Err(mistake);
         }

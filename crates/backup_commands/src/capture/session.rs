@@ -2,7 +2,7 @@
 
 use super::Capture;
 use crate::Error;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Patience};
 use crate::ownership;
 use backup::wire::{Reply, Request};
 use protocol::{Micros, NodeId};
@@ -11,9 +11,9 @@ use protocol::{Micros, NodeId};
 const PAUSES_PER_RECONNECT: u64 = 10;
 
 /// Connects, and remembers all members as contacts, because those of the command may leave the cluster.
-pub(super) async fn connect(capture: &Capture) -> Result<Nodes, Error> {
+pub(super) async fn connect(capture: &Capture, patience: Patience) -> Result<Nodes, Error> {
     let target = capture.target.borrow().clone();
-    let mut nodes = Nodes::connect_quietly(&target).await?;
+    let mut nodes = Nodes::connect_quietly(&target, patience).await?;
     nodes.version().await?;
     let identity = ownership::identity(&nodes).await?;
     let known = capture.ownership.borrow().clone();
@@ -48,7 +48,7 @@ impl<'a> Session<'a> {
 
     pub(super) async fn nodes(&mut self) -> Result<&mut Nodes, Error> {
         if self.nodes.as_ref().is_none_or(|nodes| nodes.available().is_empty()) {
-            self.nodes = Some(connect(self.capture).await?);
+            self.nodes = Some(connect(self.capture, Patience::Short).await?);
             self.connected_at = self.capture.env.now().mono;
         }
         Ok(self.nodes.as_mut().expect("the session is connected"))
