@@ -33,13 +33,19 @@ fn two_builders_get_through_a_partition_that_takes_several_reports() {
     assert_eq!(world.rows_of("SELECT c FROM by_g WHERE g = 7").len(), 100);
 }
 
-#[test]
-fn a_builder_takes_over_only_while_the_one_before_it_makes_no_progress() {
+/// A table with one row, and its view `by_g`.
+fn with_announced_view() -> World {
     let mut world = World::new();
     world.ok("CREATE TABLE narrow (p int PRIMARY KEY, g int)");
     world.ok("INSERT INTO narrow (p, g) VALUES (1, 7)");
     world.ok("CREATE MATERIALIZED VIEW by_g AS SELECT * FROM narrow \
               WHERE g IS NOT NULL AND p IS NOT NULL PRIMARY KEY (g, p)");
+    world
+}
+
+#[test]
+fn a_builder_takes_over_only_while_the_one_before_it_makes_no_progress() {
+    let mut world = with_announced_view();
     let mut builder = Builder::new(u64::MAX);
     builder.set_rank(2);
     let mut seconds_at_work = Vec::new();
@@ -61,11 +67,7 @@ fn a_builder_takes_over_only_while_the_one_before_it_makes_no_progress() {
 
 #[test]
 fn each_further_builder_waits_only_for_a_first_report_of_the_one_before() {
-    let mut world = World::new();
-    world.ok("CREATE TABLE narrow (p int PRIMARY KEY, g int)");
-    world.ok("INSERT INTO narrow (p, g) VALUES (1, 7)");
-    world.ok("CREATE MATERIALIZED VIEW by_g AS SELECT * FROM narrow \
-              WHERE g IS NOT NULL AND p IS NOT NULL PRIMARY KEY (g, p)");
+    let mut world = with_announced_view();
     let mut first = Builder::new(u64::MAX);
     while world.schema().table("bank", "by_g").unwrap().build() == Build::Announced {
         let Some(BuildTask::Transact(bound)) = first.poll(Micros(0), &world.schema(), &|_, _, _| true) else {
