@@ -96,18 +96,20 @@ impl Subject {
         }
     }
 
-    /// Returns a retry of a client transaction that another node invalidated as abandoned, that began in an outdated
-    /// topology, or that met an unfinished write of its client. This saves the client a resend.
+    /// Returns a retry of a client transaction that another node invalidated as abandoned, whose id was too old, that
+    /// began in an outdated topology, or that met an unfinished write of its client. This saves the client a resend.
     ///
     /// Any other transaction is not retried, because the retry would fail in the same way.
     fn retry<H>(&mut self, env: &Env<'_, H>, why: &NotApplied) -> Option<Arrival> {
         let is_in_time = env.now.mono + Micros(env.config.client_deadline.0 / 2) < self.deadline;
         let was_overtaken = *why == NotApplied::Invalidated && !self.highest_promise.is_zero();
+        // The rejection has advanced the clock. A resend after a pause would find it behind again.
+        let was_too_old = *why == NotApplied::Rejected;
         let is_outdated = matches!(why, NotApplied::Invalidated | NotApplied::Rejected)
             && env.config.topology.is_outdated(self.txn_id.epoch(), self.scope.keys());
         // With a higher id, the write waits for its rival.
         let has_rival = *why == NotApplied::Objected(Objection::Unfinished);
-        let is_wanted = is_outdated || has_rival || (was_overtaken && !self.is_retry);
+        let is_wanted = is_outdated || has_rival || ((was_overtaken || was_too_old) && !self.is_retry);
         if is_wanted && is_in_time { self.arrive_again(env) } else { None }
     }
 

@@ -117,17 +117,22 @@ fn fast_stable_refused_by_a_promise_is_preempted() {
 }
 
 #[test]
-fn rejection_is_reported_only_after_a_quorum_accepts_the_invalidation() {
+fn rejected_transaction_is_retried_once_after_a_quorum_accepts_the_invalidation() {
+    let reject = |stage: &mut Stage| {
+        stage.vote(1, deps(&[]));
+        let done = stage.refuse_to_start(2);
+        assert!(done.notes(Note::Rejected) && done.answer().is_none());
+        assert!(matches!(done.verb(), Verb::NotAccept(NotAccept { ballot }) if ballot.is_zero()));
+        assert!(stage.accepted(1).nothing(), "one acceptance is not a quorum");
+        assert!(stage.accepted(1).nothing(), "a duplicate reply counts once");
+        let done = stage.accepted(2);
+        assert!(done.sends("CommitInvalidate"));
+        done
+    };
     let mut stage = Stage::write(3);
-    stage.vote(1, deps(&[]));
-    let done = stage.refuse_to_start(2);
-    assert!(done.notes(Note::Rejected) && done.answer().is_none());
-    assert!(matches!(done.verb(), Verb::NotAccept(NotAccept { ballot }) if ballot.is_zero()));
-    assert!(stage.accepted(1).nothing(), "one acceptance is not a quorum");
-    assert!(stage.accepted(1).nothing(), "a duplicate reply counts once");
-    let done = stage.accepted(2);
-    assert!(done.sends("CommitInvalidate"));
-    assert_eq!(done.answer(), Some(&ClientOutcome::NotApplied(NotApplied::Rejected)));
+    let first = reject(&mut stage);
+    stage.follow_retry(&first);
+    assert_eq!(reject(&mut stage).answer(), Some(&ClientOutcome::NotApplied(NotApplied::Rejected)));
 }
 
 /// The client sees no error when another node wrongly treats its coordinator as dead.
