@@ -7,6 +7,8 @@
 //!
 //! Every node runs a builder. To save work, each waits for those of a lower [rank](Builder::set_rank), but only while the
 //! schema shows progress. No node can therefore hold a build or a fence up, whatever is wrong with it.
+//! A node that reaches no quorum of the schema's replicas must not poll its builder. Its transactions would stay
+//! undecided, and those of the other builders would wait for their recovery.
 //!
 //! A unique index stays announced until the logged batches from before it have ended, because it could reject their replays.
 //!

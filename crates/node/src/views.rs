@@ -67,7 +67,7 @@ async fn drive(views: &Views, mut builder: Builder) {
             coverage::suffices_in(&cluster.topology, group, Keys::Of(tables), &nodes, &NoHooks)
         };
         let rank = able().position(|(id, _)| *id == views.view.node);
-        let builds = rank.is_some() && !views.worker.is_stopping();
+        let builds = rank.is_some() && views.topology.reaches_quorum() && !views.worker.is_stopping();
         builder.set_rank(rank.unwrap_or_default());
         match if builds { builder.poll(now(), &views.schema.current(), &is_enforced) } else { None } {
             Some(task) => {

@@ -81,6 +81,13 @@ impl<H: Hooks> Agent<H> {
         statuses
     }
 
+    /// Whether this node reaches a quorum of the metadata's replicas, which it needs to change the schema.
+    pub fn reaches_quorum(&self, now: Now) -> bool {
+        let mut statuses = self.statuses(now);
+        statuses.retain(|node, _| !self.reach.own.unreached.contains(*node));
+        self.missing_from_quorum(&statuses).is_none()
+    }
+
     /// For how long neither this node nor a peer has had a sign of life from `node`.
     pub(super) fn silence(&self, node: NodeId, now: Micros) -> Micros {
         let own = self.peers.silence(node, now);

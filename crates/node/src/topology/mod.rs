@@ -247,6 +247,11 @@ impl TopologyService {
         self.agent.borrow().outage(self.time.now())
     }
 
+    /// See [`Agent::reaches_quorum`].
+    pub(crate) fn reaches_quorum(&self) -> bool {
+        self.agent.borrow().reaches_quorum(self.time.now())
+    }
+
     /// The statuses of the members that are up, including this node.
     pub(crate) fn statuses(&self) -> BTreeMap<NodeId, Status> {
         self.agent.borrow().statuses(self.time.now())

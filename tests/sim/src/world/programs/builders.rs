@@ -70,7 +70,7 @@ impl World<'_> {
         if process.incarnation != state.incarnation {
             *process = start();
         }
-        if process.task.is_some() {
+        if process.task.is_some() || !host.agent.reaches_quorum(now) {
             return None;
         }
         let is_enforced = |group, tables: &[protocol::TableId], awaited| {

@@ -131,3 +131,20 @@ fn the_feed_outlasts_any_number_of_outages_without_a_retirement() -> Outcome {
     assert!(scene.world.has_feed_reached(now, NodeId(3)));
     scene.end()
 }
+
+/// The third matrix cuts only what the first region sends, so it still hears every node.
+#[test]
+fn only_a_node_that_is_cut_off_from_both_other_regions_reaches_no_quorum() -> Outcome {
+    for (cuts, is_reached) in [(EAST_WEST, true), (Cuts(0b101_101), false), (Cuts(0b100_001), false)] {
+        let mut scene = in_regions(3, None);
+        let world = &mut scene.world;
+        world.options.storm.links.push(cuts.period(&world.options.node_ids(), 0, u64::MAX));
+        scene.run_for(600)?;
+        let reaches = |index: usize| {
+            let now = scene.world.nodes[index].now(scene.world.time);
+            scene.world.hosts[index].agent.reaches_quorum(now)
+        };
+        assert_eq!([0, 1, 2].map(reaches), [is_reached, true, true], "{cuts:?}");
+    }
+    Ok(())
+}
