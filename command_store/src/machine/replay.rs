@@ -6,6 +6,9 @@
 //! Replay does not repeat the writes of a durable command that compaction has copied. Since then, the node may have
 //! erased those rows in a move and received them again. If a deletion was purged in between, the old write would bring
 //! a row back.
+//!
+//! A journal holds far more transactions than the running store did, because segments outlive garbage collection. Replay
+//! therefore reads the watermarks first, and indexes no key for a transaction that is below them.
 
 use super::{CommandStore, StoreConfig, Tracked};
 use crate::cfk::{Entry, EntryStatus};
@@ -28,6 +31,18 @@ impl<H: Hooks> Replay<H> {
     /// Starts a replay with an empty store.
     pub fn new(config: StoreConfig, semantics: Arc<dyn Semantics>, hooks: H) -> Self {
         Self { store: CommandStore::new(config, semantics, hooks), has_run: false }
+    }
+
+    /// Takes the watermark of a delta, if it has one. Pass it all deltas of sync points before any call of [`Self::fold`].
+    pub fn foresee(&mut self, id: TxnId, diff: &CommandDiff) {
+        if id.kind().is_sync_point() {
+            self.store.watermarks.fold(diff);
+        }
+    }
+
+    /// The number of keys that are indexed so far.
+    pub fn key_count(&self) -> usize {
+        self.store.keys.len()
     }
 
     /// Replays one delta. Deltas must arrive in append order. Passes the execution time and the writes of an applied
@@ -79,7 +94,9 @@ impl<H: Hooks> Replay<H> {
         let is_finished = command.status() == Status::Invalidated
             || (command.status().is_terminal() && command.durability() >= Durability::Majority);
         if is_finished && store.config.evict && is_reloadable(command) {
-            store.project(id);
+            if !store.is_collectable(id) {
+                store.project(id);
+            }
             store.commands.remove(&id);
         }
         Ok(())
@@ -138,10 +155,13 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// Restores `max_conflict`. Later votes must exceed every time that was ever voted, proposed or decided.
+    /// Below the GC watermark they do so anyway, because the store rejects lower ids.
     fn raise(&mut self, id: TxnId, diff: &CommandDiff) {
         let Some(at) = diff.execute_at else { return };
         for key in self.keys_of(id) {
-            self.keys.entry(key).or_default().raise_max_conflict(at);
+            if at.hlc() >= self.watermarks.gc_before_at(&key) {
+                self.keys.entry(key).or_default().raise_max_conflict(at);
+            }
         }
     }
 

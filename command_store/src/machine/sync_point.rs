@@ -181,14 +181,18 @@ impl<H: Hooks> CommandStore<H> {
     /// After replay, drops the commands below the GC watermark that the journal still contained.
     pub(super) fn drop_below_gc(&mut self) {
         for id in self.txn_ids() {
-            let keys = self.keys_of(id);
-            let command = &self.commands[&id].command;
-            let bound = keys.iter().map(|key| self.watermarks.gc_before_at(key)).min().unwrap_or_default();
-            if keys.is_empty() || (is_reloadable(command) && is_below(id, command, bound)) {
+            if self.is_collectable(id) {
                 self.commands.remove(&id);
             }
         }
         self.collect_partial_invalidations();
+    }
+
+    /// Whether the command `id`, which is in memory, is below the GC watermark of each of its local keys.
+    pub(super) fn is_collectable(&self, id: TxnId) -> bool {
+        let command = &self.commands[&id].command;
+        let bound = self.keys_of(id).iter().map(|key| self.watermarks.gc_before_at(key)).min();
+        bound.is_none_or(|bound| is_reloadable(command) && is_below(id, command, bound))
     }
 
     /// After replay, garbage-collects all keys at once, so that the ledger starts at the GC watermark.

@@ -54,6 +54,17 @@ fn admission_watermark_rejects_new_transactions_and_keeps_earlier_votes() {
 }
 
 #[test]
+fn replay_indexes_no_key_of_a_collected_transaction() {
+    let mut replica = applied(id(X));
+    assert_eq!(replica.replayed_keys(), 1);
+    forget(&mut replica);
+    assert_eq!(replica.replayed_keys(), 0);
+    replica.restart_evicting();
+    let reply = replica.ask(id(X - 1), pre_accept());
+    assert!(matches!(reply, ReplyVerb::PreAcceptNack(_)), "a vote below the collected conflict: {reply:?}");
+}
+
+#[test]
 fn new_shard_rejects_what_another_has_closed_whatever_its_floor() {
     let keys = vec![Key::with_token(4, Token(1), TableId(2), &[1])];
     let is_rejected = |replica: &mut Replica, hlc| {

@@ -156,6 +156,11 @@ impl Replica {
         self.store = self.replay(StoreConfig { evict: true, ..Self::config() }).finish(Micros(WALL));
     }
 
+    /// The keys that a replay has indexed before it finishes.
+    pub(crate) fn replayed_keys(&self) -> usize {
+        self.replay(StoreConfig { evict: true, ..Self::config() }).key_count()
+    }
+
     /// Copies `id` forward, as compaction does.
     pub(crate) fn rewrite(&mut self, id: TxnId) -> Vec<Effect> {
         self.turn(StoreInput::Rewrite { txn_id: id })
@@ -204,6 +209,9 @@ impl Replica {
 
     fn replay(&self, config: StoreConfig) -> Replay<NoHooks> {
         let mut replay = Replay::new(config, Arc::new(Plain), NoHooks);
+        for (id, diff) in &self.log {
+            replay.foresee(*id, diff);
+        }
         for (id, diff) in &self.log {
             replay.fold(*id, diff, &mut |_, _| Ok(())).expect("a known format");
         }

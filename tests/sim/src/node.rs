@@ -405,6 +405,13 @@ pub(crate) fn replay(node: &SimNode, options: &Options, now: Micros) -> Vec<SimS
             command_store::StoreConfig { topology: Arc::clone(&node.topology), ..options.store_config(node.id, store) };
         let mut replay = Replay::new(config, options.language.semantics(), hooks);
         let mut rows = SimRows::open(options, store, node.stores[usize::from(store.0)].rows.files.clone());
+        for record in &node.log {
+            if let Record::Delta(at, _, of, diff) = record
+                && *at == store
+            {
+                replay.foresee(*of, diff);
+            }
+        }
         for (position, record) in node.log.iter().enumerate() {
             // A node skips all writes up to its checkpoint. Repeating them must be harmless, unless rows were erased.
             let mut apply = |at, writes: &[_]| {

@@ -7,7 +7,7 @@
 //! Index cleanup and file deletion run in small steps. Done at once, they stall transactions for seconds.
 
 use super::checkpoint::Checkpointer;
-use super::deltas::SHARED_TAGS;
+use super::deltas::{SHARED_TAGS, txn_id};
 use super::durability::{Durability, wait_for};
 use super::layout::Layout;
 use super::log::{NodeLog, StoreLog};
@@ -15,9 +15,9 @@ use crate::Error;
 use actix::Addr;
 use command_store::StoreInput;
 use command_store::actor::{CommandStoreActor, Position, RewritesLeft, Survivors};
-use journal::{BytePosition, Capacity, Oldest, RealDisk, RecordId};
+use journal::{BytePosition, Capacity, Oldest, RealDisk};
 use protocol::StoreId;
-use protocol::{Inbox, Tell, Timestamp, TxnId};
+use protocol::{Inbox, Tell, TxnId};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -196,11 +196,6 @@ impl Compactor {
         debug!(%end, "deleted compacted journal segments");
         Ok(())
     }
-}
-
-/// The transaction that a record is about.
-fn txn_id(id: &RecordId) -> Option<TxnId> {
-    Timestamp::from_bytes(id).ok().and_then(TxnId::from_timestamp)
 }
 
 /// The transactions in a segment that a store still needs, or `None` if their records exceed `budget`.

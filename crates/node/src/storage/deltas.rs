@@ -1,6 +1,6 @@
 //! Decodes the command deltas of the journal, and completes them from their [shared records](protocol::shared_record).
 
-use journal::{RecordReader, Replayed, Stored, VerifiedLog};
+use journal::{RecordId, RecordReader, Replayed, Stored, VerifiedLog};
 use protocol::shared_record::{Content, Sharing};
 use protocol::{Command, CommandDiff, Timestamp, TxnId, codec};
 use std::path::Path;
@@ -13,6 +13,11 @@ pub(super) const fn tag_of(content: Content) -> u16 {
         Content::Definition => 0xfffe,
         Content::Outcome => 0xffff,
     }
+}
+
+/// The transaction that a record is about.
+pub(super) fn txn_id(id: &RecordId) -> Option<TxnId> {
+    Timestamp::from_bytes(id).ok().and_then(TxnId::from_timestamp)
 }
 
 /// Reads the deltas of a journal that is not open for writing.
@@ -31,8 +36,7 @@ impl<'a> DeltaReader<'a> {
         if SHARED_TAGS.contains(&record.store) {
             return Ok(None);
         }
-        let id = Timestamp::from_bytes(&record.id).ok().and_then(TxnId::from_timestamp);
-        let id = id.ok_or("a command delta has an invalid transaction id")?;
+        let id = txn_id(&record.id).ok_or("a command delta has an invalid transaction id")?;
         let mut diff = codec::decode_diff(id, &record.payload).map_err(|error| error.to_string())?;
         let mut shared = Vec::new();
         for content in diff.lacking() {

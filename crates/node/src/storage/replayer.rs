@@ -1,6 +1,6 @@
 //! Restores the command stores and their write buffers from the journal.
 
-use super::deltas::DeltaReader;
+use super::deltas::{DeltaReader, txn_id};
 use super::layout::Layout;
 use super::recover::{failed, founders};
 use super::row_check::RowState;
@@ -106,6 +106,9 @@ impl Replayer {
         self.resume_at = Hlc(log.replay().hlc_reserved().unwrap_or(0));
         let mut deltas = DeltaReader::new(log);
         for record in log.replay() {
+            self.foresee(&record.map_err(failed)?, &mut deltas);
+        }
+        for record in log.replay() {
             self.records += 1;
             let record = record.map_err(failed)?;
             record.kind.check_version(record.version, dir).map_err(failed)?;
@@ -117,6 +120,19 @@ impl Replayer {
     /// See [`Replay::may_split`].
     pub(super) fn may_split(&self) -> bool {
         self.stores.iter().all(|(replay, _)| replay.may_split())
+    }
+
+    /// See [`Replay::foresee`]. [`Self::take`] reports the records that cannot be read.
+    fn foresee(&mut self, record: &Replayed, deltas: &mut DeltaReader<'_>) {
+        if record.kind == Kind::COMMAND_DELTA
+            && txn_id(&record.id).is_some_and(|id| id.kind().is_sync_point())
+            && let Ok(Some((id, diff))) = deltas.read(record)
+            && let Some(readers) = self.layout.readers(record.store)
+        {
+            for (replay, _) in &mut self.stores[readers] {
+                replay.foresee(id, &diff);
+            }
+        }
     }
 
     fn take(&mut self, record: &Replayed, deltas: &mut DeltaReader<'_>) -> Result<(), Error> {
