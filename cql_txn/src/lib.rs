@@ -63,10 +63,10 @@ pub use projection::Projection;
 pub use result::{Outcome, Partial, Rejection, TxnResult, decode_result};
 pub use row::json::{ChangeJson, members_of};
 pub use scan::{CELL_BYTES, HeldValues, Isolation, PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
-pub use semantics::CqlSemantics;
 #[cfg(feature = "mutants")]
 pub use semantics::MutantSemantics;
 pub use semantics::growth::{Growth, assigned_column};
+pub use semantics::{CqlSemantics, only_deletes};
 pub use template::{Value, is_plan_too_large};
 
 /// Statements and rows of quorum and hardened tables, on which the write with the newest timestamp wins.

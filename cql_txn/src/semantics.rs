@@ -31,7 +31,7 @@ pub use mutants::MutantSemantics;
 use crate::allowance::{self, Allowance};
 use crate::index::RowTerms;
 use crate::once::{self, REQUESTS_TABLE};
-use crate::plan::{Plan, layout_of};
+use crate::plan::{Plan, PlanWrite, WriteKind, layout_of};
 use crate::program;
 use crate::roles::{self, ROLES_TABLE};
 use crate::row::{captured, late};
@@ -244,6 +244,16 @@ impl Semantics for CqlSemantics {
 }
 
 /// The encoded plan of a body, without its request id or term; `None` if the body is of another kind.
+/// Whether all writes of `body` delete rows or partitions.
+pub fn only_deletes(body: &Blob) -> bool {
+    if let Some(bundle) = Bundle::open(body) {
+        return bundle.bodies().all(only_deletes);
+    }
+    let plan = plan_bytes(body).and_then(|plan| Plan::decode(plan, body.version));
+    let adds_data = |write: &PlanWrite<'_>| matches!(write.kind, WriteKind::Insert | WriteKind::Update);
+    plan.is_some_and(|plan| !plan.steps.writes.is_empty() && !plan.steps.writes.iter().any(adds_data))
+}
+
 fn plan_bytes(body: &Blob) -> Option<&[u8]> {
     match BodyKind::of(body)? {
         BodyKind::Plan => Some(&body.bytes),

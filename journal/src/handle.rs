@@ -74,7 +74,11 @@ impl Journal {
         let options = verified.options.clone();
         let disk = verified.disk.clone();
         let Opened { log, index, replay } = Log::open_verified(verified)?;
-        let gauges = Arc::new(Gauges { left_free: options.left_free.into(), ..Gauges::default() });
+        let gauges = Arc::new(Gauges {
+            left_free: options.left_free.into(),
+            left_for_checkpoint: options.left_free.into(),
+            ..Gauges::default()
+        });
         let (reader_requests, reader_inbox) = mpsc::sync_channel(options.reads_max.saturating_mul(2).max(1024));
         let reader = Reader::new(reader_requests.clone(), options.reads_max);
         let records = RecordReader::new(&dir, disk);
@@ -171,21 +175,33 @@ impl Journal {
 
     /// The journal's remaining space, for admission control.
     pub fn capacity(&self) -> Capacity {
+        self.space_left().capacity()
+    }
+
+    /// The share of a segment that work which frees disk space may still append. It is zero unless the capacity is
+    /// scarce only because of the disk.
+    pub fn reserve_share(&self) -> f64 {
+        self.space_left().reserve_share()
+    }
+
+    fn space_left(&self) -> SpaceLeft {
         let gauges = &self.gauges;
         let pending = self.pending_bytes() as u64;
         let live = gauges.live_bytes.load(Ordering::Relaxed);
         let is_full = gauges.is_disk_full.load(Ordering::Relaxed);
-        let left = SpaceLeft {
+        SpaceLeft {
             segment_size: u64::from(self.options.segment_size),
             under_cap: self.options.max_bytes.saturating_sub(live + pending),
             on_full_disk: is_full.then(|| gauges.left_in_segment.load(Ordering::Relaxed).saturating_sub(pending)),
-        };
-        left.capacity()
+        }
     }
 
-    /// Makes new segments leave `bytes` of the disk free, or [`Options::left_free`] if that is more.
-    pub fn leave_free(&self, bytes: u64) {
-        self.gauges.left_free.store(bytes.max(self.options.left_free), Ordering::Relaxed);
+    /// Makes new segments leave these bytes of the disk free, or [`Options::left_free`] if that is more. A journal that
+    /// is short of space may borrow from `for_merges`.
+    pub fn leave_free(&self, for_checkpoint: u64, for_merges: u64) {
+        let least = self.options.left_free;
+        self.gauges.left_for_checkpoint.store(for_checkpoint.max(least), Ordering::Relaxed);
+        self.gauges.left_free.store(for_checkpoint.saturating_add(for_merges).max(least), Ordering::Relaxed);
     }
 
     /// The error that explains why space is short, or `None` if it is ample.

@@ -215,6 +215,20 @@ impl Log {
         self.fill_spares(count, left_free)
     }
 
+    /// Seals the current segment before it is full, unless it has no record. A new one must leave `left_free` bytes of
+    /// the disk free.
+    ///
+    /// # Errors
+    /// `DiskFull` can be retried. `Poisoned` and `Io` are permanent.
+    pub fn roll_early(&mut self, left_free: u64) -> Result<(), Error> {
+        if self.appended == self.current().base {
+            return Ok(());
+        }
+        self.fill_spares(1, left_free)?;
+        let rolled = self.roll();
+        self.poison_on_error(rolled)
+    }
+
     fn fill_spares(&mut self, count: usize, left_free: u64) -> Result<(), Error> {
         self.poison.check()?;
         let next = self.current().number + 1;
@@ -470,6 +484,11 @@ impl Log {
     /// Bytes in live segments.
     pub fn live_bytes(&self) -> u64 {
         self.segments.iter().map(|extent| extent.size).sum()
+    }
+
+    /// Number of the segment that takes the appends.
+    pub(crate) fn current_number(&self) -> u64 {
+        self.current().number
     }
 
     /// Number of live segments.

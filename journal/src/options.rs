@@ -30,6 +30,8 @@ pub struct Options {
     pub salt: u64,
     /// Largest size of a segment file, in bytes. 1 KiB to 1 GiB, default 32 MiB.
     pub segment_size: u32,
+    /// A segment with records is sealed once it has been open for this long, so that an idle log can purge it. Default 1 h.
+    pub segment_age_max: Duration,
     /// A record of up to this many bytes that does not fit a segment gets a larger one for itself. Default 0.
     pub oversized_max: usize,
     /// Maximum bytes queued for writing, default 1 GiB. The caller should shed load well below it.
@@ -54,6 +56,7 @@ impl Options {
             owner,
             salt,
             segment_size: 32 << 20,
+            segment_age_max: Duration::from_secs(3600),
             oversized_max: 0,
             pending_max: 1 << 30,
             max_bytes: 8 << 30,

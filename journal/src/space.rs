@@ -40,11 +40,26 @@ impl SpaceLeft {
         };
         by_cap.max(by_disk)
     }
+
+    /// See [`crate::Journal::reserve_share`].
+    pub(crate) fn reserve_share(self) -> f64 {
+        // Near its size limit, the journal keeps what is left for the epoch that fences a replica.
+        let left = self.on_full_disk.filter(|_| self.under_cap >= self.segment_size).unwrap_or(0);
+        left.saturating_sub(self.segment_size / 2) as f64 / self.segment_size as f64
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_full_disk_has_a_reserve() {
+        let share =
+            |(under_cap, on_full_disk)| SpaceLeft { segment_size: 100, under_cap, on_full_disk }.reserve_share();
+        let cases = [(100, Some(75)), (100, Some(49)), (99, Some(75)), (100, None)];
+        assert_eq!(cases.map(share), [0.25, 0.0, 0.0, 0.0]);
+    }
 
     #[test]
     fn tighter_of_size_limit_and_disk_space_applies() {

@@ -23,6 +23,9 @@ const ATTEST_AFTER: Duration = Duration::from_secs(1);
 /// Interval between allocation attempts on a full disk.
 const ALLOCATION_RETRY: Duration = Duration::from_secs(1);
 
+/// A log that rolls into the space for merges has at most this many segments afterwards.
+const BORROWING_SEGMENTS_MAX: usize = 3;
+
 /// After a group of at least this many records, the next sync waits for `sync_window`. A single client produces smaller
 /// groups.
 const LARGE_GROUP: usize = 8;
@@ -71,6 +74,8 @@ pub(crate) struct Gauges {
     pub(crate) is_disk_full: AtomicBool,
     /// See [`crate::Journal::leave_free`].
     pub(crate) left_free: AtomicU64,
+    /// The part of `left_free` that the next checkpoint needs.
+    pub(crate) left_for_checkpoint: AtomicU64,
     /// Error message of the last failed allocation.
     pub(crate) refusal: Mutex<String>,
 }
@@ -84,6 +89,10 @@ pub(crate) struct WriterThread {
     is_stalled: bool,
     /// Time of the next allocation attempt on a full disk.
     allocation_due: Option<Instant>,
+    /// The number of the current segment, and when it is sealed even if it is not full.
+    roll_due: (u64, Instant),
+    segment_age_max: Duration,
+    segment_size: u64,
     reader: SyncSender<ReaderRequest>,
     /// Locations of written records, for the reader thread to index.
     index_queue: IndexQueue,
@@ -117,6 +126,9 @@ impl WriterThread {
         let mut writer = Self {
             poison: log.poison(),
             reported: log.synced(),
+            roll_due: (log.current_number(), Instant::now() + options.segment_age_max),
+            segment_age_max: options.segment_age_max,
+            segment_size: options.segment_size.into(),
             log,
             inbox,
             waiting: Vec::new(),
@@ -152,6 +164,7 @@ impl WriterThread {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             };
+            let step = step.and_then(|()| self.roll_if_old());
             self.gauges.syncs.stop(0);
             self.report_failure(step);
         }
@@ -166,7 +179,7 @@ impl WriterThread {
         }
     }
 
-    /// Waits for the next request. Times out when a periodic sync, an allocation attempt or an idle batch mark is due.
+    /// Waits for the next request. Times out when a periodic sync, an allocation attempt, an idle batch mark or a roll is due.
     fn wait(&self) -> Result<WriterRequest, RecvTimeoutError> {
         if self.failure_reported {
             return self.inbox.recv().map_err(|_| RecvTimeoutError::Disconnected);
@@ -174,7 +187,7 @@ impl WriterThread {
         let timeout = match self.sync_due.into_iter().chain(self.allocation_due).min() {
             Some(due) => due.saturating_duration_since(Instant::now()),
             None if self.log.needs_attest() => ATTEST_AFTER,
-            None => return self.inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
+            None => self.roll_due.1.saturating_duration_since(Instant::now()),
         };
         self.inbox.recv_timeout(timeout)
     }
@@ -320,7 +333,10 @@ impl WriterThread {
             return Ok(());
         }
         match self.log.preallocate(1, self.gauges.left_free.load(Ordering::Relaxed)) {
-            Err(Error::DiskFull { refusal, .. }) => self.note_full(refusal),
+            Err(Error::DiskFull { refusal, .. }) => {
+                self.note_full(refusal);
+                self.borrow_segment()?;
+            }
             preallocate => {
                 preallocate?;
                 self.allocation_due = None;
@@ -328,6 +344,39 @@ impl WriterThread {
             }
         }
         Ok(())
+    }
+
+    /// Renews the current segment from the space that is kept for merges, once a quarter of it is used. The work that
+    /// frees space goes there, and could otherwise use it up. The caller purges the old segment soon.
+    fn borrow_segment(&mut self) -> Result<(), Error> {
+        if self.log.left_in_segment() > self.segment_size / 4 * 3 || self.log.segment_count() >= BORROWING_SEGMENTS_MAX
+        {
+            return Ok(());
+        }
+        self.try_roll(self.gauges.left_for_checkpoint.load(Ordering::Relaxed))
+    }
+
+    /// Seals a segment that has been current for too long. Its records may hold data that was deleted since.
+    fn roll_if_old(&mut self) -> Result<(), Error> {
+        let (number, due) = self.roll_due;
+        let is_same = number == self.log.current_number();
+        if self.failure_reported || (is_same && Instant::now() < due) {
+            return Ok(());
+        }
+        if is_same {
+            self.try_roll(self.gauges.left_free.load(Ordering::Relaxed))?;
+            self.preallocate_next()?;
+            self.measure();
+        }
+        self.roll_due = (self.log.current_number(), Instant::now() + self.segment_age_max);
+        Ok(())
+    }
+
+    fn try_roll(&mut self, left_free: u64) -> Result<(), Error> {
+        match self.log.roll_early(left_free) {
+            Err(Error::DiskFull { .. }) => Ok(()),
+            rolled => rolled,
+        }
     }
 
     fn note_full(&mut self, refusal: String) {

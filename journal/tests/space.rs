@@ -2,6 +2,7 @@
 
 use crate::harness::{id, numbers, open, open_log, options, segment, write_synced};
 use journal::{BytePosition, Capacity, Durable, Error, FaultDisk, Options};
+use std::time::Duration;
 
 #[test]
 fn full_disk_is_reported_early_and_writes_resume_automatically() {
@@ -172,4 +173,41 @@ fn a_log_cut_at_a_record_after_an_orderly_stop_is_refused() {
     assert!(refused.contains("closed cleanly at position"), "{refused}");
     disk.replace(&segment(1), whole);
     assert_eq!(numbers(open_log(&disk, &options()).expect("whole again").replay), [1, 2]);
+}
+
+#[test]
+fn a_scarce_journal_borrows_a_segment_from_the_merges_but_none_from_the_checkpoint() {
+    for (for_checkpoint, for_merges, segments) in [(0, 1 << 30, 3), (1 << 30, 0, 2)] {
+        let disk = FaultDisk::new(13);
+        let mut running = open(&disk, &options());
+        disk.set_free(1 << 20);
+        running.journal.leave_free(for_checkpoint, for_merges);
+        let mut count = 0;
+        while running.journal.capacity() == Capacity::Ample || running.journal.reserve_share() > 0.0 {
+            let position = running.append(count, 300).expect("the request is accepted");
+            running.await_durable(position).expect("the data becomes durable");
+            count += 1;
+        }
+        while running.journal.stats().segment_count < segments {
+            std::thread::yield_now();
+        }
+        running.journal.close().expect("all is written");
+        let opened = open_log(&disk, &options()).expect("opening succeeds");
+        assert_eq!((opened.log.segment_count(), numbers(opened.replay)), (segments, Vec::from_iter(0..count)));
+    }
+}
+
+#[test]
+fn an_idle_journal_seals_an_old_segment_once() {
+    let disk = FaultDisk::new(13);
+    let mut running = open(&disk, &Options { segment_age_max: Duration::from_millis(1), ..options() });
+    for number in 0..3 {
+        running.append(number, 300).expect("the request is accepted");
+        while running.journal.stats().segment_count < number as usize + 2 {
+            std::thread::yield_now();
+        }
+    }
+    disk.cut_power();
+    let opened = open_log(&disk, &options()).expect("opening succeeds");
+    assert_eq!((opened.log.segment_count(), numbers(opened.replay)), (4, vec![0, 1, 2]));
 }

@@ -9,6 +9,7 @@ use sim::checker::Rng;
 use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -134,6 +135,124 @@ async fn space_returns_and_deleted_rows_do_not() {
             assert_eq!(stored(&connection, table, 0..10).await, expected, "{table}");
         }
     }
+}
+
+/// The files below `dir` that contain `text`.
+fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        let has_text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(text);
+        if path.is_dir() {
+            found.extend(files_with(&path, text));
+        } else if fs::read(&path).is_ok_and(has_text) {
+            found.push(path);
+        }
+    }
+    found
+}
+
+#[tokio::test]
+async fn deleted_values_leave_all_files_of_an_idle_node() {
+    const REMOVALS: [&str; 6] = [
+        "DELETE v FROM {} WHERE p = 1 AND c = 1",
+        "DELETE FROM {} WHERE p = 1 AND c = 1",
+        "DELETE FROM {} WHERE p = 1 AND c > 0",
+        "DELETE FROM {} WHERE p = 1",
+        "UPDATE {} SET v = 'new' WHERE p = 1 AND c = 1",
+        "DROP TABLE {}",
+    ];
+    let mut processes = Processes::prepare_with("rows-erase", 1, |config| {
+        config.rows.checkpoint_period = Duration::from_millis(200);
+        config.rows.erase_period = Duration::from_secs(1);
+        config.timeouts.client_deadline = Duration::from_secs(2);
+    });
+    processes.start_all().await;
+    let connection = processes.connect(0).await;
+    ok(&connection, "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}").await;
+    let mut rng = Rng::from_seed(1);
+    // Random letters survive compression as they are.
+    let mut secret = || String::from_iter((0..24).map(|_| char::from(b'A' + rng.below(26) as u8)));
+    let kept = secret();
+    let mut cases = Vec::new();
+    for mode in ["full", "off"] {
+        for (index, removal) in REMOVALS.iter().enumerate() {
+            let (table, secret) = (format!("k.{mode}{index}"), secret());
+            let columns = "(p int, c int, v text, PRIMARY KEY (p, c))";
+            // A quorum table purges the rows under a deleted range together with its tombstone.
+            let grace = if mode == "off" && matches!(index, 2 | 3) { 1 } else { 864_000 };
+            let options = format!("transactional_mode = '{mode}' AND gc_grace_seconds = {grace}");
+            ok(&connection, &format!("CREATE TABLE {table} {columns} WITH {options}")).await;
+            ok(&connection, &format!("INSERT INTO {table} (p, c, v) VALUES (1, 1, '{secret}')")).await;
+            ok(&connection, &format!("INSERT INTO {table} (p, c, v) VALUES (2, 1, '{kept}')")).await;
+            cases.push((removal.replace("{}", &table), secret));
+        }
+    }
+    let data = processes.data_dir(0);
+    for (removal, secret) in &cases {
+        let is_table = |path: &PathBuf| path.parent().is_some_and(|dir| dir.ends_with("tables"));
+        processes.wait_until(|| files_with(&data, secret).iter().any(is_table)).await;
+        ok(&connection, removal).await;
+    }
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    for (removal, secret) in &cases {
+        while let [file, ..] = &files_with(&data, secret)[..] {
+            assert!(Instant::now() < deadline, "after {removal}, {} has the value", file.display());
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+    // A search can miss a file that a merge replaces meanwhile.
+    processes.kill(0);
+    assert!(cases.iter().all(|(_, secret)| files_with(&data, secret).is_empty()));
+    processes.start_all().await;
+    let connection = processes.connect(0).await;
+    for table in ["k.full1", "k.off1"] {
+        let read = connection.query(&format!("SELECT v FROM {table}"), &[], &RequestOptions::default()).await;
+        let read = read.expect("the read succeeds");
+        let values = Vec::from_iter(read.rows().expect("rows").iter().map(|row| row.bytes(0).map(<[u8]>::to_vec)));
+        assert_eq!(values, [Some(kept.clone().into_bytes())]);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Linux and permission to mount a tmpfs"]
+async fn rows_that_fill_the_disk_can_be_deleted_truncated_and_dropped() {
+    let mut processes = Processes::prepare_with("rows-relief", 1, |config| {
+        config.rows.checkpoint_period = Duration::from_secs(1);
+        config.timeouts.client_deadline = Duration::from_secs(2);
+    });
+    shrink_segments(&processes);
+    let _disk = SmallDisk::mount(&processes.data_dir(0), "200m");
+    processes.start_all().await;
+    let connection = processes.connect(0).await;
+    ok(&connection, "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}").await;
+    let journal = processes.data_dir(0).join("journal");
+    let is_compacted = || fs::read_dir(&journal).expect("a directory").flatten().filter(is_segment).count() == 1;
+    for (table, removal) in [("a", "DELETE FROM k.a WHERE p = 1"), ("b", "TRUNCATE k.b"), ("c", "DROP TABLE k.c")] {
+        ok(&connection, &format!("CREATE TABLE k.{table} (p int, c int, v blob, PRIMARY KEY (p, c))")).await;
+        let text = format!("INSERT INTO k.{table} (p, c, v) VALUES (1, ?, ?)");
+        let insert = async |row| run(&connection, &text, &[int(row), bytes(&value(row))]).await;
+        // A refusal counts only once the journal has given up what it can.
+        let mut rows = 0;
+        let mut refusals = 0;
+        while refusals < 20 {
+            if let Err(error) = insert(rows).await {
+                assert!(error.to_string().contains("takes no writes"), "{error}");
+                processes.wait_until(is_compacted).await;
+                refusals += 1;
+                sleep(Duration::from_millis(100)).await;
+            } else {
+                (rows, refusals) = (rows + 1, 0);
+            }
+        }
+        assert!(rows > 300, "{rows} rows fill the disk");
+        ok(&connection, removal).await;
+        wait_for_metric(&processes, 0, "accordd_row_file_bytes", |bytes| bytes < 10 * SIZE as u64).await;
+        processes.wait_healthy().await;
+    }
+}
+
+fn is_segment(file: &fs::DirEntry) -> bool {
+    file.file_name().to_string_lossy().starts_with("segment-")
 }
 
 #[tokio::test]

@@ -46,6 +46,13 @@ fn search<V>(entries: &[(Bytes, V)], name: &[u8]) -> Result<usize, usize> {
 }
 
 impl<V: Clone, const INLINE: usize> EntryMap<V, INLINE> {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Few(entries) => entries.len(),
+            Self::Many(entries) => entries.len(),
+        }
+    }
+
     pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
         match self {
             Self::Few(entries) => search(entries, name).ok().map(|at| &entries[at].1),

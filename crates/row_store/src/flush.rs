@@ -8,9 +8,13 @@ use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Size, paranoid};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The most entries and bytes that are merged ahead of the consumer.
-const BATCH_ENTRIES: Size = Size::new("batch of a flush", 4096, 1);
+/// The most entries and bytes that are merged ahead of the consumer. Each entry may need a read from the disk, and
+/// writes may wait for the progress, so a batch is small.
+const BATCH_ENTRIES: Size = Size::new("batch of a flush", 128, 1);
 const BATCH_BYTES: usize = 1 << 20;
+
+/// The number of entries that [`Flush::announcing_to`] passes at once. Their blocks must stay cached until they are merged.
+const ANNOUNCED_ENTRIES: usize = 256;
 
 /// The sealed buffers of all stores, and what the tree covers once they are flushed.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +39,11 @@ pub struct Flush<'a> {
     header: Option<Bytes>,
     /// The partitions that remain, the next one last.
     partitions: Vec<(&'a Key, &'a Deltas)>,
-    partition_count: usize,
+    /// The entries of all partitions, and those of them that have been merged.
+    entry_count: usize,
+    merged_count: usize,
+    /// Announces entries until it has passed this many.
+    announce: Box<dyn FnMut(usize) + 'a>,
     buffers: &'a [Arc<Buffer>],
     /// The last name that was merged in the next partition.
     after: Option<&'a Bytes>,
@@ -67,13 +75,15 @@ impl<'a> Flush<'a> {
         let position = (Bytes::copy_of(key::POSITION), Some(Bytes::copy_of(&checkpoint.position.to_be_bytes())));
         let ready = Box::new(std::iter::once(Ok(position)));
         let update = Update::new(format, snapshot, summary);
-        let partition_count = partitions.len();
+        let entry_count = partitions.iter().map(|(_, deltas)| deltas.len()).sum();
         Self {
             update,
             stored: snapshot.cursor(),
             header: None,
             partitions,
-            partition_count,
+            entry_count,
+            merged_count: 0,
+            announce: Box::new(|_| {}),
             buffers: &checkpoint.buffers,
             after: None,
             ready,
@@ -89,9 +99,26 @@ impl<'a> Flush<'a> {
         Self { spill: Some(spill), ..self }
     }
 
-    /// The share of the partitions that have been merged, from 0 to 1.
+    /// Passes the partitions and names of the entries to `announce` shortly before it reads their stored values.
+    #[must_use]
+    pub fn announcing_to(self, announce: impl Fn(&[(&Key, &Bytes)]) + 'a) -> Self {
+        let entries_of = |(key, deltas): (&'a Key, &'a Deltas)| {
+            deltas.range((Bound::Unbounded, Bound::Unbounded), false).map(move |(name, _)| (key, name))
+        };
+        let mut upcoming = self.partitions.clone().into_iter().rev().flat_map(entries_of);
+        let mut announced = 0;
+        let announce = Box::new(move |count| {
+            while announced < count {
+                announce(&Vec::from_iter(upcoming.by_ref().take(ANNOUNCED_ENTRIES)));
+                announced += ANNOUNCED_ENTRIES;
+            }
+        });
+        Self { announce, ..self }
+    }
+
+    /// The share of the entries that have been merged, from 0 to 1.
     pub fn progress(&self) -> f64 {
-        1.0 - self.partitions.len() as f64 / self.partition_count.max(1) as f64
+        self.merged_count as f64 / self.entry_count.max(1) as f64
     }
 
     /// Merges the next entries of one partition.
@@ -111,6 +138,7 @@ impl<'a> Flush<'a> {
         };
         let mut old_header = None;
         if self.after.is_none() {
+            (self.announce)(self.merged_count + 1);
             old_header = (self.stored)(&stored)?;
             let merged = deltas.get(HEADER).map(|delta| merge(HEADER, old_header.as_ref(), delta)).transpose()?;
             self.header = merged.or_else(|| old_header.clone());
@@ -121,6 +149,8 @@ impl<'a> Flush<'a> {
         let mut changes = Vec::new();
         let mut bytes = 0;
         for (name, delta) in deltas.range((from, Bound::Unbounded), false) {
+            self.merged_count += 1;
+            (self.announce)(self.merged_count);
             stored.truncate(name_start);
             stored.extend_from_slice(name);
             let old = if **name == *HEADER { old_header.take() } else { (self.stored)(&stored)? };

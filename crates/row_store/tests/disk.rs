@@ -472,9 +472,10 @@ fn checkpoint_waits_for_its_pace_until_other_work_arrives_or_the_store_stops() {
         let ((asked, questions), (sender, done)) = (mpsc::channel(), mpsc::channel());
         let percent = Arc::new(AtomicU64::new(0));
         let allowed = Arc::clone(&percent);
-        let pace = move || asked.send(()).map_or(1.0, |()| allowed.load(Ordering::Relaxed) as f64 / 100.0);
+        let pace = move |_| asked.send(()).map_or(1.0, |()| allowed.load(Ordering::Relaxed) as f64 / 100.0);
         node.store.checkpoint_at_pace(checkpoint, Box::new(pace), move |result| sender.send(result).unwrap());
-        assert_eq!(questions.iter().take(10).count(), 10, "the checkpoint did not wait");
+        // Without a pause it would ask fewer than 100 times.
+        assert_eq!(questions.iter().take(110).count(), 110, "the checkpoint did not wait");
         assert_eq!(node.store.snapshot().checkpoint(), number - 1);
         match number {
             1 => percent.store(100, Ordering::Relaxed),

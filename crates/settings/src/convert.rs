@@ -141,7 +141,9 @@ impl Config {
     /// Journal options. `owner` identifies the cluster and node, and `salt` is a new random number.
     pub fn journal_options(&self, owner: [u8; 32], salt: u64) -> Options {
         let journal = &self.journal;
+        let defaults = Options::new(owner, salt);
         Options {
+            segment_age_max: self.rows.erase_period.min(defaults.segment_age_max),
             segment_size: u32::try_from(journal.segment_size).unwrap_or(u32::MAX),
             oversized_max: bytes(self.oversized_max()),
             // Transactions that have been admitted cannot be refused later, so the hard limit is higher.
@@ -154,7 +156,7 @@ impl Config {
                 Sync::Group => SyncMode::Group,
                 Sync::Periodic => SyncMode::Periodic { interval: journal.sync_interval },
             },
-            ..Options::new(owner, salt)
+            ..defaults
         }
     }
 
@@ -167,6 +169,7 @@ impl Config {
             block_cache_bytes: rows.memory().block_cache,
             read_threads,
             scrub_period,
+            erase_period: rows.erase_period,
             ..RowOptions::new(dir, owner)
         }
     }

@@ -231,6 +231,11 @@ const KEYS: &[Key] = &[
     key("rows", "pending_max", "Size at which the write buffer is flushed; at most a quarter of memory_max is used"),
     key("rows", "read_threads", "Threads that read rows from the disk"),
     key("rows", "scrub_period", "Pause between two background verifications of all row files"),
+    key(
+        "rows",
+        "erase_period",
+        "Interval at which files are rewritten to erase deleted data; row files only up to 4GiB in all",
+    ),
     key("feed", "retention", "How long the changes of captured tables are kept; the lowest value of any node applies"),
     key("feed", "max_bytes", "Size of a node's changes, before compression, above which all nodes remove the oldest"),
     key("feed", "delay", "Least age of a change in the feed; a write that reaches a replica later takes the slow path"),

@@ -329,6 +329,8 @@ pub struct RowsSection {
     pub read_threads: usize,
     #[serde(with = "duration")]
     pub scrub_period: Duration,
+    #[serde(with = "duration")]
+    pub erase_period: Duration,
 }
 
 impl Default for RowsSection {
@@ -340,6 +342,7 @@ impl Default for RowsSection {
             pending_max: 64 << 20,
             read_threads: 4,
             scrub_period: Duration::from_secs(24 * 3600),
+            erase_period: Duration::from_secs(24 * 3600),
         }
     }
 }

@@ -226,6 +226,7 @@ impl Config {
         at_least_one("journal", "reads_max", journal.reads_max)?;
         nonzero("rows", "checkpoint_period", self.rows.checkpoint_period)?;
         nonzero("rows", "scrub_period", self.rows.scrub_period)?;
+        nonzero("rows", "erase_period", self.rows.erase_period)?;
         nonzero("feed", "retention", self.feed.retention)?;
         if self.feed.max_bytes == 0 {
             return Err(Problem::new("feed", "max_bytes", "must be above zero"));

@@ -19,7 +19,7 @@ pub use history::reported_watermark;
 pub use journal_id::{provisional_journal_id, rebuilt_journal_id};
 pub use machine::{AdmissionConfig, Input, MetadataWrite, NodeAdmission, Output};
 pub use metadata::NodeMetadata;
-pub use replica::ReplicaState;
+pub use replica::{Relief, ReplicaState};
 
 use protocol::{Micros, RESERVATION};
 

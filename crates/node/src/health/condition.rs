@@ -102,6 +102,8 @@ conditions! {
     WritesFailing = "writes_failing", Degraded;
     /// Less than 8 MiB are free. Writes go on until the journal needs another segment.
     DiskFull = "disk_full", Degraded;
+    /// Row checkpoints have been [slowing writes](../internals/storage.md#writes-and-checkpoints) for 10 s.
+    RowsBehind = "rows_behind", Degraded;
     /// The named tables have a row above [`[limits] row_max`](../reference/resource-limits.md#large-rows), which takes
     /// no further data. Delete it or its largest columns, or raise the limit.
     RowTooLarge = "row_too_large", Degraded;

@@ -81,6 +81,8 @@ pub struct Facts {
     pub writes_failed: Option<Micros>,
     /// The disk has no space for the smallest checkpoint.
     pub is_disk_full: bool,
+    /// Whether the checkpoints of some row store have been slowing writes for a while.
+    pub are_rows_behind: bool,
     /// The tables in which this node has a row above `[limits] row_max`.
     pub full_tables: Vec<String>,
     /// The age of the lowest GC watermark of the node's stores.

@@ -183,6 +183,13 @@ impl Verdict {
             let detail = format!("the disk of node {own} is full, so it cannot checkpoint rows: free some space");
             self.report(Condition::DiskFull, Some(facts.node), detail);
         }
+        if facts.are_rows_behind {
+            let detail = format!(
+                "node {own} slows writes, because it cannot store rows as fast as they change: write less, or give it a \
+                 faster disk or more memory"
+            );
+            self.report(Condition::RowsBehind, Some(facts.node), detail);
+        }
         // A node that has just started has an old watermark until its first sync point.
         let is_gc_stalled = facts.gc_age.min(facts.uptime) > stall_after(facts);
         if is_gc_stalled {
@@ -193,6 +200,7 @@ impl Verdict {
                     "it has waited for {}, and should resume shortly after the fencing; if not, query accord.transactions",
                     names(&facts.fenced)
                 ),
+                true if facts.are_rows_behind => "it waits for the row checkpoints".to_owned(),
                 true => "compare the clocks, and query accord.transactions for an old transaction".to_owned(),
                 false => format!("it waits for {}", names(&awaited)),
             };
@@ -413,6 +421,7 @@ mod tests {
             Condition::ClockSkewed => facts.clock_warning = why,
             Condition::WritesFailing => facts.writes_failed = Some(SECOND),
             Condition::DiskFull => facts.is_disk_full = true,
+            Condition::RowsBehind => facts.are_rows_behind = true,
             Condition::RowTooLarge => facts.full_tables = vec!["k.t".to_owned()],
             Condition::GcStalled => facts.gc_age = Micros::from_secs(33),
             Condition::JournalNearlyFull => facts.journal_bytes = 900,

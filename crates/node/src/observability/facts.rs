@@ -34,6 +34,7 @@ pub(crate) fn facts(sources: &Sources) -> Facts {
         stuck: health.stuck.borrow().clone(),
         writes_failed: writes.fold(WriteOutcomes::default(), WriteOutcomes::join).failing_at().map(|at| now.mono - at),
         is_disk_full: !sources.rows.has_space(0),
+        are_rows_behind: admission.slows_writes(),
         full_tables: sources.quorum.row_limit.full_tables(&sources.schema.current()),
         journal_bytes: sources.log.stats().map_or(0, |stats| stats.live_bytes),
         journal_max_bytes: view.config.journal.max_bytes,
@@ -148,6 +149,7 @@ fn add_quorum_tables(facts: &mut Facts, service: &QuorumService) {
     let now = service.clock.calendar();
     let status = service.status();
     facts.quorum_shortage = status.shortage.map(|why| format!("{TAKES_NO_WRITES} to quorum or hardened tables: {why}"));
+    facts.are_rows_behind |= status.slows_writes;
     facts.refill = service.refill_wait();
     facts.file_state = service.file_state.borrow().clone();
     facts.caught_lying = status.caught.len();

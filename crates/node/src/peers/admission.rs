@@ -10,13 +10,15 @@ use crate::storage::buffers::{Buffers, Fill};
 use crate::storage::durability::{Durability, wait_for};
 use crate::storage::log::NodeLog;
 use auth::Party;
+use cluster::JournalSpace;
 use cluster::admission::{
-    AdmissionConfig, Input, NodeAdmission, NodeMetadata, Output, ReplicaState, reported_watermark,
+    AdmissionConfig, Input, NodeAdmission, NodeMetadata, Output, Relief, ReplicaState, reported_watermark,
 };
 use command_store::actor::Position;
 use cql_server::Reason;
+use cql_txn::BodyKind;
 use journal::BytePosition;
-use protocol::{ClusterVersion, Hlc, Micros, NodeId, TxnKind};
+use protocol::{Blob, ClusterVersion, Hlc, Micros, NodeId, TxnKind};
 use settings::Sync;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -248,7 +250,7 @@ impl Admission {
     /// Journals the peers' watermarks if they may cover new votes, unless disk space is low.
     pub(crate) fn write_watermarks(&self) -> Result<(), String> {
         let machine = lock(&self.machine);
-        if self.log.space() == cluster::JournalSpace::Ample && self.has_new_messages.swap(false, Ordering::Relaxed) {
+        if self.log.space() == JournalSpace::Ample && self.has_new_messages.swap(false, Ordering::Relaxed) {
             self.log.append_metadata(&machine.metadata().watermarks_only())?;
         }
         Ok(())
@@ -359,17 +361,24 @@ impl Admission {
 
     /// Reads what decides about a batch of requests.
     pub(crate) fn replica_state(&self) -> ReplicaState {
+        let space = self.log.space();
         ReplicaState {
             is_admitted: self.is_admitted(),
             is_buffer_overfull: self.buffers.fill() == Fill::Overfull
                 || self.log.pending_bytes() as u64 > self.pending_max,
-            space: self.log.space(),
+            space,
+            // Without space for a checkpoint, the node could store neither the tombstones nor the schema.
+            reserve: if space == JournalSpace::Scarce && !self.buffers.lacks_space() {
+                self.log.reserve_share()
+            } else {
+                0.0
+            },
         }
     }
 
     /// Returns the reason if this node cannot coordinate a transaction of this kind. Reads need no local disk space,
-    /// because other replicas can serve them.
-    pub(crate) fn refuses_client(&self, kind: TxnKind) -> Option<(Reason, String)> {
+    /// because other replicas can serve them. Without a `body`, it answers for one that frees no space.
+    pub(crate) fn refuses_client(&self, kind: TxnKind, body: Option<&Blob>) -> Option<(Reason, String)> {
         if let Some(why) = self.not_joined() {
             let (needed, known) = NodeAdmission::witnesses(&self.witness_links());
             return Some((Reason::Unavailable { required: needed as u32 + 1, alive: known as u32 + 1 }, why));
@@ -380,7 +389,15 @@ impl Admission {
         if matches!(kind, TxnKind::Read | TxnKind::EphemeralRead) {
             return None;
         }
-        self.shortage().map(|why| (Reason::Overloaded, why))
+        let why = self.shortage()?;
+        let frees_space =
+            self.buffers.shortage().is_none() && self.replica_state().has_reserve_for(body.and_then(relief_of));
+        (!frees_space).then_some((Reason::Overloaded, why))
+    }
+
+    /// See [`Buffers::slows_writes`].
+    pub(crate) fn slows_writes(&self) -> bool {
+        self.buffers.slows_writes(std::time::Instant::now())
     }
 
     /// Why the node has not joined yet. It must not join here: that could raise the cluster version after the client's
@@ -403,6 +420,15 @@ impl Admission {
         let shortage = self.log.shortage().map(|why| why.to_string());
         shortage.as_deref().or(self.buffers.shortage()).map(|why| format!("this node takes no writes: {why}"))
     }
+}
+
+/// How a transaction with this body can free disk space, if it can.
+pub(crate) fn relief_of(body: &Blob) -> Option<Relief> {
+    // A DROP is a command on the roles, because it ends the grants too.
+    if matches!(BodyKind::of(body), Some(BodyKind::Ddl | BodyKind::Roles)) {
+        return Some(Relief::Schema);
+    }
+    cql_txn::only_deletes(body).then_some(Relief::Deletion)
 }
 
 /// Logs low disk space at most once a minute, and logs the recovery.

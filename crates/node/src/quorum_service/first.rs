@@ -201,6 +201,7 @@ impl FirstWorker {
         status.repair = machine.repair_progress();
         status.merged_pages = machine.merged_pages();
         status.shortage = stores().find_map(|store| store.log.shortage()).map(|error| error.to_string());
+        status.slows_writes = stores().any(|store| store.buffers.slows_writes(std::time::Instant::now()));
         status.hint_bytes = self.side.hint_bytes();
         status.row_bytes = stores().map(|store| store.buffers.memory() as u64).sum();
         status.file_bytes = stores().map(|store| store.files.stats().file_bytes).sum();

@@ -139,6 +139,8 @@ pub(crate) struct QuorumStatus {
     pub(crate) policy: Option<Arc<quorum::hardened::Policy>>,
     /// Why a store takes no writes.
     pub(crate) shortage: Option<String>,
+    /// Whether the checkpoints of a store have been slowing writes for a while.
+    pub(crate) slows_writes: bool,
     /// The number of stored records against each party.
     pub(crate) caught: BTreeMap<Culprit, u64>,
 }

@@ -67,13 +67,13 @@ fn wake_after_syncs(
     slice: usize,
 ) -> impl Future<Output = ()> + use<> {
     let mut durable_rx = store.durable_rx.clone();
-    let mut relieved = store.buffers.relieved.subscribe();
+    let mut fill = store.buffers.watch_fill();
     async move {
         loop {
             waits.notified().await;
             let changed = tokio::select! {
                 changed = durable_rx.changed() => changed,
-                changed = relieved.changed() => changed,
+                changed = fill.changed() => changed,
             };
             if changed.is_err() {
                 return;

@@ -11,7 +11,7 @@ use actix::Addr;
 use command_store::actor::{CommandStoreActor, EvictErased, Position, Release, Seal};
 use journal::{BytePosition, Journal};
 use protocol::{Hlc, Range};
-use row_store::disk::{Pace, RowStore};
+use row_store::disk::{Pace, RowStore, space_for_rows};
 use row_store::{Buffer, Checkpoint, Eraser, GroupHorizons};
 use std::cell::Cell;
 use std::pin::pin;
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 /// Interval between checks of the disk. It is also the delay before the first checkpoint, because a node that keeps
@@ -191,7 +191,11 @@ impl Checkpointer {
     fn reserve_space(&self) -> bool {
         let size = self.buffers.unwritten();
         let has_space = self.rows.has_space(size);
-        self.log.leave_free(if has_space { self.rows.space_needed(size) } else { 0 });
+        if has_space {
+            self.log.leave_free(space_for_rows(size), self.rows.merge_space());
+        } else {
+            self.log.leave_free(0, 0);
+        }
         self.buffers.set_lacks_space(!has_space);
         has_space
     }
@@ -199,6 +203,7 @@ impl Checkpointer {
     /// Takes one checkpoint in about `spread`, retrying while the disk is full. Returns false if the node stopped first.
     async fn take_one(&self, mut spread: Duration) -> Result<bool, row_store::Error> {
         let Some(checkpoint) = self.seal().await else { return Ok(false) };
+        self.buffers.set_progress(0.0);
         let upto = self.log.appended();
         if !self.wait_durable(upto).await {
             return Ok(false);
@@ -212,6 +217,7 @@ impl Checkpointer {
                 return Ok(false);
             }
         }
+        self.buffers.set_progress(1.0);
         self.buffers.set_lacks_space(false);
         self.reached.set(BytePosition(checkpoint.position));
         for store in &self.stores {
@@ -232,7 +238,8 @@ impl Checkpointer {
         let urgent = Arc::clone(&is_urgent);
         let buffers = Arc::clone(&self.buffers);
         let began = Instant::now();
-        let pace = move || {
+        let pace = move |progress| {
+            buffers.set_progress(progress);
             if urgent.load(Relaxed) {
                 1.0
             } else {
@@ -243,7 +250,8 @@ impl Checkpointer {
         let tight = async {
             while !self.is_tight() {
                 self.reserve_space();
-                sleep(POLL).await;
+                // A timeout also means that it is time to check again.
+                let _ = timeout(POLL, self.buffers.wanted.notified()).await;
             }
         };
         tokio::select! {
@@ -321,7 +329,7 @@ impl Checkpointer {
 
 /// Makes a checkpoint durable. If the disk was merely full, a later call may succeed.
 pub(crate) async fn flush(rows: &RowStore, checkpoint: Checkpoint) -> Result<(), row_store::Error> {
-    flush_at_pace(rows, checkpoint, Box::new(|| 1.0)).await
+    flush_at_pace(rows, checkpoint, Box::new(|_| 1.0)).await
 }
 
 async fn flush_at_pace(rows: &RowStore, checkpoint: Checkpoint, pace: Pace) -> Result<(), row_store::Error> {

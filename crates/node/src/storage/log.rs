@@ -124,10 +124,15 @@ impl NodeLog {
         }
     }
 
-    /// Makes the journal leave `bytes` of disk space for the row checkpoint.
-    pub(crate) fn leave_free(&self, bytes: u64) {
+    /// See [`Journal::reserve_share`].
+    pub(crate) fn reserve_share(&self) -> f64 {
+        lock(&self.journal).as_ref().map_or(0.0, Journal::reserve_share)
+    }
+
+    /// See [`Journal::leave_free`].
+    pub(crate) fn leave_free(&self, for_checkpoint: u64, for_merges: u64) {
         if let Some(journal) = &*lock(&self.journal) {
-            journal.leave_free(bytes);
+            journal.leave_free(for_checkpoint, for_merges);
         }
     }
 

@@ -182,11 +182,11 @@ async fn forward_durability(
     stores: Vec<Addr<StoreActor>>,
     buffers: Arc<Buffers>,
 ) {
-    let mut relieved = buffers.relieved.subscribe();
+    let mut fill = buffers.watch_fill();
     loop {
         tokio::select! {
             changed = durability.changed() => if changed.is_err() { return },
-            _ = relieved.changed() => {}
+            _ = fill.changed() => {}
         }
         let upto = durability.borrow_and_update().upto;
         if buffers.fill() == Fill::Normal {

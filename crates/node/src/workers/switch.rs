@@ -11,7 +11,7 @@ use super::{Services, ToWorker, Workers};
 use crate::links::Links;
 use crate::lock::lock;
 use crate::peers::Presence;
-use crate::peers::admission::Admission;
+use crate::peers::admission::{Admission, relief_of};
 use crate::storage::log::StoreLog;
 use cluster::admission::ReplicaState;
 use command_store::actor::{DirectStore, StoreReplies, StoreReply};
@@ -246,7 +246,8 @@ impl Switch {
     fn spread(&mut self, from: NodeId, request: Request) {
         let id = request.txn_id;
         let ballot = request.verb.ballot();
-        if let Some(why) = self.replica.get_or_insert_with(|| self.context.admission.replica_state()).refuses(&request)
+        if let Some(why) =
+            self.replica.get_or_insert_with(|| self.context.admission.replica_state()).refuses(&request, relief_of)
         {
             let verb = ReplyVerb::Unavailable(Unavailable { why: why.to_owned() });
             return self.answer(from, Reply { txn_id: id, ballot, verb });

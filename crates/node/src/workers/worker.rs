@@ -173,12 +173,12 @@ impl Worker {
         usize::try_from(self.view.config.journal.pending_max).unwrap_or(usize::MAX) / PENDING_SHARE
     }
 
-    /// Returns the reason if the node must refuse every transaction of this kind.
-    fn node_refusal(&self, kind: TxnKind) -> Option<(Reason, String)> {
+    /// Returns the reason if the node must refuse a transaction of this kind, whatever its keys.
+    fn node_refusal(&self, kind: TxnKind, body: Option<&protocol::Blob>) -> Option<(Reason, String)> {
         if self.is_stopping() {
             return Some((Reason::Stopping, "this node is stopping; use another node".to_owned()));
         }
-        if let Some(refusal) = self.view.detection.refusal().or_else(|| self.admission.refuses_client(kind)) {
+        if let Some(refusal) = self.view.detection.refusal().or_else(|| self.admission.refuses_client(kind, body)) {
             return Some(refusal);
         }
         if self.log.pending_bytes() > self.pending_max() {
@@ -191,7 +191,7 @@ impl Worker {
     /// Whether the node accepts writes and reaches all replicas.
     fn is_well(&self) -> bool {
         let voters = self.view.cluster.load().topology.voters();
-        self.node_refusal(TxnKind::Write).is_none() && self.view.presence.count(&voters) == voters.len()
+        self.node_refusal(TxnKind::Write, None).is_none() && self.view.presence.count(&voters) == voters.len()
     }
 
     /// Returns the reason if `txn` has too few connected replicas.
@@ -232,7 +232,8 @@ impl Worker {
     /// `is_well` is a recent result of [`Self::is_well`].
     fn begin(&self, txn: NewTxn, is_well: bool, answer: impl FnOnce(Answer, Option<Box<TxnTrace>>) + 'static) {
         let began = self.time.now().mono;
-        let refusal = if is_well { None } else { self.node_refusal(txn.kind).or_else(|| self.refusal(&txn)) };
+        let refusal =
+            if is_well { None } else { self.node_refusal(txn.kind, Some(&txn.body)).or_else(|| self.refusal(&txn)) };
         if let Some((reason, text)) = refusal {
             self.handle().counters().count_end(txn.kind, End::REFUSED, began, began);
             self.handle().capacity.release();

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Interval between checks for work while nothing is written.
 const IDLE: Duration = Duration::from_secs(1);
@@ -82,12 +82,17 @@ pub(crate) struct Compactor {
     cleared: BTreeSet<TableId>,
     /// What the last full merge left of the estimated garbage, which is the error of the estimate.
     residue: u64,
+    /// No file holds a value that was replaced before this time.
+    erased_at: SystemTime,
 }
 
 impl Compactor {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         let scrub = Scrub::new(shared.options.scrub_period);
-        Self { shared, scrub, reclaimer: Reclaimer::default(), cleared: BTreeSet::new(), residue: 0 }
+        // A restart must not postpone the next erasure.
+        let oldest = shared.tree.current().tables.iter().map(|file| *file.metadata.created_at).min();
+        let erased_at = oldest.map_or_else(SystemTime::now, |nanos| UNIX_EPOCH + Duration::from_nanos_u128(nanos));
+        Self { shared, scrub, reclaimer: Reclaimer::default(), cleared: BTreeSet::new(), residue: 0, erased_at }
     }
 
     pub(crate) fn run(mut self, wake: &Receiver<()>) {
@@ -117,7 +122,11 @@ impl Compactor {
         let tree = &self.shared.tree;
         let version = tree.current();
         let size = version.tables.size();
-        let wants_full_merge = self.is_small(&version) && version.has_much_garbage(self.residue);
+        let now = SystemTime::now();
+        // If the clock was set back, the age is unknown.
+        let is_old = now.duration_since(self.erased_at).ok().is_none_or(|age| age >= self.shared.options.erase_period);
+        let wants_full_merge =
+            self.is_small(&version) && ((is_old && size > 0) || version.has_much_garbage(self.residue));
         let live_size = version.live_size();
         let merge_space = version.merge_space(tree.table_bytes);
         let summary = Arc::clone(&version.summary);
@@ -132,17 +141,20 @@ impl Compactor {
         }
         if wants_full_merge && self.shared.can_merge(live_size) {
             merge_all(tree)?;
+            self.erased_at = now;
             lock(&self.shared.erased).extend(&summary.dropped);
             self.residue = if tree.new_runs() == 0 { tree.current().garbage() } else { 0 };
             return Ok(true);
         }
         let new_bytes = tree.lsm.current_version().l0().size();
         let is_little = new_bytes <= tree.table_bytes.min(size) / SMALL_RUNS_SHARE;
-        if tree.new_runs() >= RUNS.into() && is_little && self.shared.can_merge(new_bytes) {
+        // Without space for leveled merges, the runs would pile up until no checkpoint could store a deletion.
+        let is_starved = !self.shared.can_merge(merge_space);
+        if tree.new_runs() >= RUNS.into() && (is_little || is_starved) && self.shared.can_merge(new_bytes) {
             // The result becomes the newest run, so no newer one may be added meanwhile.
             return tree.compact(true, |lsm| lsm.compact(Arc::new(PullDown(0, 0)), SeqNo::MAX));
         }
-        if !self.shared.can_merge(merge_space) {
+        if is_starved {
             return Ok(false);
         }
         self.shared.is_merging_runs.store(true, Ordering::Relaxed);

@@ -12,6 +12,7 @@ mod merge_filter;
 mod pace;
 mod pieces;
 mod quarantine;
+mod read_ahead;
 mod readers;
 mod reclaim;
 mod scrub;

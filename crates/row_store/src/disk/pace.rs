@@ -4,10 +4,14 @@ use super::tree::lock;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// The share of a checkpoint that should be written by now. From 1 on, the checkpoint runs at full speed.
-pub type Pace = Box<dyn Fn() -> f64 + Send>;
+/// Takes the share of a checkpoint that is written, and returns the share that should be by now. From 1 on, the
+/// checkpoint runs at full speed.
+pub type Pace = Box<dyn Fn(f64) -> f64 + Send>;
 
-/// Entries between two checks of the pace. Smaller checkpoints and merges never pause.
+/// Entries between two reports of a checkpoint's progress.
+pub(crate) const REPORT_STRIDE: u64 = 32;
+
+/// Entries between two pauses. Smaller checkpoints and merges never pause.
 pub(crate) const STRIDE: u64 = 1024;
 
 /// Interval at which a checkpoint that is ahead reads its pace again.

@@ -39,6 +39,8 @@ pub struct RowOptions {
     pub read_threads: usize,
     /// The pause between two passes of the scrub.
     pub scrub_period: Duration,
+    /// A small tree is merged into one run at this interval, so that its files lose all deleted and overwritten values.
+    pub erase_period: Duration,
     /// Target size in bytes of the tables that a merge writes, except in large levels. The top level's size is a multiple of it.
     pub table_bytes: u64,
 }
@@ -53,6 +55,7 @@ impl RowOptions {
             block_cache_bytes: 16 << 20,
             read_threads: 4,
             scrub_period,
+            erase_period: Duration::from_secs(24 * 3600),
             table_bytes: 64 << 20,
         }
     }
@@ -198,7 +201,7 @@ impl RowStore {
     /// Flushes a checkpoint, writes the marker, and calls `done` on another thread. The journal must be durable up to
     /// the last write in its buffers. After a [full disk](Error::is_disk_full) the same checkpoint can be retried.
     pub fn checkpoint(&self, checkpoint: Checkpoint, done: impl FnOnce(Result<(), Error>) + Send + 'static) {
-        self.checkpoint_at_pace(checkpoint, Box::new(|| 1.0), done);
+        self.checkpoint_at_pace(checkpoint, Box::new(|_| 1.0), done);
     }
 
     /// Like [`Self::checkpoint`], but pauses while it is ahead of `pace`, unless other background work waits.
@@ -273,7 +276,12 @@ impl RowStore {
 
     /// Free disk space, in bytes, needed for `size` bytes of changes and for merging the existing tables.
     pub fn space_needed(&self, size: u64) -> u64 {
-        space_for_rows(size).saturating_add(self.shared.tree.current().merge_space(self.shared.options.table_bytes))
+        space_for_rows(size).saturating_add(self.merge_space())
+    }
+
+    /// Free disk space, in bytes, needed for merging the existing tables.
+    pub fn merge_space(&self) -> u64 {
+        self.shared.tree.current().merge_space(self.shared.options.table_bytes)
     }
 
     /// Fails if a read, write or scrub has failed. The node must then stop.

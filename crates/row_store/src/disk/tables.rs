@@ -168,7 +168,7 @@ impl Tables {
     }
 
     /// The value of `key`, or its head if it is stored in [`pieces`].
-    fn stored(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+    pub(super) fn stored(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let short = shorten(key);
         let key = short.as_ref().map_or(key, |(short, _)| short);
         newest(self.runs.iter().map(|run| look_up(run, key)))

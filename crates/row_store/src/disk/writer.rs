@@ -2,7 +2,8 @@
 //! With one such thread, nothing changes an entry between its read and its write.
 
 use super::levels::RUNS_URGENT;
-use super::pace::{PAUSE, Pace, STRIDE};
+use super::pace::{PAUSE, Pace, REPORT_STRIDE, STRIDE};
+use super::read_ahead::read_ahead;
 use super::spill_file::SpillFiles;
 use super::store::Shared;
 use super::tree::{Version, lock};
@@ -31,6 +32,9 @@ const STALL_PAUSE: Duration = Duration::from_millis(10);
 
 /// With this many level-0 runs, background work waits for the merges, which by then run at full speed.
 const RUNS_BACKGROUND: usize = RUNS_URGENT + 1;
+
+/// While merges lack disk space, purging goes on up to this many runs, because only it can free that space.
+const RUNS_STARVED: usize = 180;
 
 /// Tells whether a table has been dropped and no transaction can read it any more.
 pub(crate) type IsGone = Arc<dyn Fn(TableId) -> bool + Send + Sync>;
@@ -88,8 +92,8 @@ impl Writer {
                     self.sweeper.on_flush(&*self.shared.format, &checkpoint);
                     // A pause would also hold up the other work of this thread.
                     let mut may_pause = !has_work && self.shared.tree.new_runs() < RUNS_BACKGROUND;
-                    done(self.checkpoint(&checkpoint, |progress| {
-                        while may_pause && progress > pace() {
+                    done(self.checkpoint(&checkpoint, |progress, is_pause_due| {
+                        while progress > pace(progress) && is_pause_due && may_pause {
                             may_pause = self.pause(inbox, &mut next);
                         }
                     }));
@@ -116,8 +120,8 @@ impl Writer {
         }
     }
 
-    /// Flushes the buffers, then writes the marker. Calls `wait` with its progress at intervals.
-    fn checkpoint(&self, checkpoint: &Checkpoint, mut wait: impl FnMut(f64)) -> Result<(), Error> {
+    /// Flushes the buffers, then writes the marker. Calls `report` at intervals with its progress, and whether it may pause.
+    fn checkpoint(&self, checkpoint: &Checkpoint, mut report: impl FnMut(f64, bool)) -> Result<(), Error> {
         let Shared { tree, format, options, disk, .. } = &*self.shared;
         tree.slow_merges(false);
         self.wait_for_merges();
@@ -130,12 +134,13 @@ impl Writer {
         }
         let Version { tables, summary, .. } = tree.current();
         let spill = SpillFiles(&tree.dir);
-        let mut flush = Flush::new(&**format, &*tables, tree.with_term_limit(&summary), checkpoint).spilling_to(&spill);
+        let flush = Flush::new(&**format, &*tables, tree.with_term_limit(&summary), checkpoint).spilling_to(&spill);
+        let mut flush = flush.announcing_to(|upcoming| read_ahead(&tables, upcoming));
         let mut count = 0u64;
         let changes = std::iter::from_fn(|| {
             count += 1;
-            if count.is_multiple_of(STRIDE) {
-                wait(flush.progress());
+            if count.is_multiple_of(REPORT_STRIDE) {
+                report(flush.progress(), count.is_multiple_of(STRIDE));
             }
             flush.next()
         });
@@ -210,7 +215,9 @@ impl Writer {
             self.trimming = Some((trimmer, done));
             return Ok(true);
         }
-        if tree.new_runs() >= RUNS_BACKGROUND || !self.shared.has_space(0) {
+        let is_starved = || !tree.is_merging() && !self.shared.can_merge(tree.current().merge_space(tree.table_bytes));
+        let may_add_run = tree.new_runs() < RUNS_BACKGROUND || (tree.new_runs() < RUNS_STARVED && is_starved());
+        if !may_add_run || !self.shared.has_space(0) {
             return Ok(false);
         }
         if let Some(row) = self.deleted_rows.pop_first() {
@@ -224,6 +231,7 @@ impl Writer {
             !summary.indexes.contains_key(id) && !self.is_gone.as_ref().is_some_and(|is_gone| is_gone(*id))
         });
         let changes = match self.sweeper.step(&**format, &*tables, tree.with_term_limit(&summary), SWEEP_BYTES)? {
+            None if tree.new_runs() >= RUNS_BACKGROUND => None,
             None => build_indexes(&**format, &*tables, tree.with_term_limit(&summary), &self.wanted, SWEEP_BYTES)?,
             swept => swept,
         };

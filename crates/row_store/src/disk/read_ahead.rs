@@ -1,0 +1,51 @@
+//! Reads the rows that a checkpoint is about to merge on several threads, so that it finds their blocks in the caches.
+//!
+//! A checkpoint reads the stored value of each changed row. A disk serves many reads at once in about the time of one.
+
+use super::tables::Tables;
+use crate::key;
+use protocol::{Bytes, Key};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The most reads that wait for the disk at once.
+const THREADS: usize = 32;
+
+/// A lookup that takes this long has probably waited for the disk. One of cached blocks takes a few microseconds.
+const SLOW_LOOKUP: Duration = Duration::from_micros(100);
+
+/// The threads cost more than cached lookups do, so they start only if two of this many samples are slow. A single
+/// one may have lost the CPU.
+const SAMPLES: usize = 6;
+
+/// Reads the entries `upcoming`, each a partition and a name, if they seem not to be cached.
+pub(super) fn read_ahead(tables: &Tables, upcoming: &[(&Key, &Bytes)]) {
+    let is_slow = |(partition, name): &&(&Key, &Bytes)| {
+        let began = Instant::now();
+        read(tables, partition, name);
+        began.elapsed() >= SLOW_LOOKUP
+    };
+    let share = upcoming.len().div_ceil(THREADS);
+    if share < 2 || upcoming.iter().step_by(upcoming.len().div_ceil(SAMPLES)).filter(is_slow).nth(1).is_none() {
+        return;
+    }
+    thread::scope(|scope| {
+        for entries in upcoming.chunks(share) {
+            let read_all = move || {
+                for (partition, name) in entries {
+                    read(tables, partition, name);
+                }
+            };
+            // Without a thread, the checkpoint reads these entries itself.
+            let _ = thread::Builder::new().name("rows-read-ahead".to_owned()).spawn_scoped(scope, read_all);
+        }
+    });
+}
+
+/// Reads a partition's header and one entry, without the pieces of a large value. The checkpoint meets any error again.
+fn read(tables: &Tables, partition: &Key, name: &[u8]) {
+    let mut stored = key::partition_prefix(partition);
+    let _ = tables.stored(&stored);
+    stored.extend_from_slice(name);
+    let _ = tables.stored(&stored);
+}
