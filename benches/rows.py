@@ -1,4 +1,4 @@
-"""Measures the row store on three-node clusters that it starts. Needs Linux.
+"""Measures the row store on clusters that it starts. Needs Linux.
 
 Run it from the repository's root: python3 -m benches.rows --help
 """
@@ -22,8 +22,9 @@ from pathlib import Path
 from benches import markdown
 from benches.usage import cpu_seconds, kibibytes
 from tests import launcher
-from tests.differential.wire import BATCH, EXECUTE, Connection, parameters, sized
+from tests.differential.wire import BATCH, EXECUTE, Connection, ServerError, parameters, sized
 from tests.launcher import Sandbox, replication
+from tests.slow_disk import SlowDisk
 
 NODES = (1, 2, 3)
 RESTART_TIMEOUT_S = 600
@@ -63,9 +64,9 @@ class Table:
         self.insert = f"INSERT INTO {name} (p, c, v) VALUES (?, ?, ?)"
 
     @classmethod
-    async def create(cls, cluster: Cluster, name: str) -> Table:
+    async def create(cls, cluster: launcher.Cluster, name: str, factor: int = 3) -> Table:
         connection = await Connection.open(cluster.contact(1))
-        await connection.query(KEYSPACE.replace("KEYSPACE", "KEYSPACE IF NOT EXISTS"))
+        await connection.query(f"CREATE KEYSPACE IF NOT EXISTS k {replication(factor)}")
         await connection.query(f"CREATE TABLE {name} (p int, c int, v blob, PRIMARY KEY (p, c))")
         return cls(connection, name)
 
@@ -244,6 +245,66 @@ async def large(stack: ExitStack, args: argparse.Namespace) -> None:
         print(markdown.row(f"start after {how.name}", f"{time.perf_counter() - began:.1f} s"), flush=True)
 
 
+def single_node(stack: ExitStack, binary: Path, port: int, settings: str) -> tuple[launcher.Cluster, SlowDisk]:
+    """A running node, and its disk, which has no delay yet."""
+    cluster = launcher.Cluster(Sandbox(stack, binary, timeout=None), port)
+    disk = SlowDisk(cluster.box.dir / "delays")
+    cluster.box.env.update(disk.env)
+    cluster.create([1], settings)
+    cluster.start_nodes(1)
+    return cluster, disk
+
+
+async def updates(_stack: ExitStack, args: argparse.Namespace) -> None:
+    """64 clients update random rows of one node for 40 s. Each read that misses the block cache takes 2 ms."""
+    count, seconds = 200_000, 40
+
+    async def update(table: Table, until: float, ended: list[float]) -> None:
+        while time.perf_counter() < until:
+            key = integer(random.randrange(count))
+            try:
+                await table.execute(f"UPDATE {table.name} SET v = ? WHERE p = ? AND c = 0", os.urandom(8), key)
+                ended.append(time.perf_counter())
+            except ServerError:
+                await asyncio.sleep(0.1)
+
+    print(markdown.head("Build", "Updates/s in the last 30 s", "Longest gap"))
+    for binary in filter(None, (args.baseline, args.binary)):
+        with ExitStack() as own:
+            cluster, disk = single_node(own, binary, args.port, '[rows]\nmemory_max = "64MiB"\npending_max = "4MiB"')
+            table = await Table.create(cluster, "k.t", factor=1)
+            await table.load([(p, 0) for p in range(count)], lambda: os.urandom(1000))
+            tables = [Table(await Connection.open(cluster.contact(1)), table.name) for _ in range(64)]
+            disk.delay(read_s=0.001)
+            ended = [time.perf_counter()]
+            until = ended[0] + seconds
+            await asyncio.gather(*(update(table, until, ended) for table in tables))
+            disk.delay()
+            gap = max(later - earlier for earlier, later in itertools.pairwise(sorted([*ended, until])))
+            rate = sum(until - 30 <= end < until for end in ended) / 30
+            print(markdown.row(binary.name, f"{rate:,.0f}", f"{gap:.2f} s"), flush=True)
+
+
+async def restart(_stack: ExitStack, args: argparse.Namespace) -> None:
+    """The peak memory of one node that takes 640,000 small rows in a minute, and of its next start."""
+    print(markdown.head("Build", "To serve", "To start", "Start"))
+    for binary in filter(None, (args.baseline, args.binary)):
+        with ExitStack() as own:
+            cluster, _ = single_node(own, binary, args.port, '[rows]\nmemory_max = "128MiB"')
+            table = await Table.create(cluster, "k.t", factor=1)
+            began = time.perf_counter()
+            for second, first in enumerate(range(0, 640_000, 10_000)):
+                await table.load([(p, 0) for p in range(first, first + 10_000)], lambda: b"v")
+                await asyncio.sleep(began + second + 1 - time.perf_counter())
+            peaks = [kibibytes(cluster.running[1].pid, "VmHWM") >> 10]
+            cluster.shut_down(1)
+            began = time.perf_counter()
+            cluster.start_nodes(1, timeout=RESTART_TIMEOUT_S)
+            took = f"{time.perf_counter() - began:.1f} s"
+            peaks.append(kibibytes(cluster.running[1].pid, "VmHWM") >> 10)
+            print(markdown.row(binary.name, *(f"{peak} MiB" for peak in peaks), took), flush=True)
+
+
 async def bank(stack: ExitStack, args: argparse.Namespace) -> None:
     """The SimpleBank mix with cached data on --baseline and on the binary, in turns."""
     builds = enumerate((args.baseline or args.binary, args.binary))
@@ -296,12 +357,12 @@ def run_experiment(parser: argparse.ArgumentParser, *choices: Experiment) -> Non
 
 def main() -> None:
     parser = argparse.ArgumentParser(formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--baseline", type=Path, help="the build to compare with, for `bank` and `customers`")
+    parser.add_argument("--baseline", type=Path, help="the build to compare with, for the last four experiments")
     parser.add_argument("--memory-max", default="2GiB", help="[rows] memory_max")
     parser.add_argument("--records", type=int, default=5_000_000, help="for `large` and `customers`")
     parser.add_argument("--width", type=int, default=1, help="rows per partition, for `index`")
     parser.add_argument("--rounds", type=int, default=7)
-    run_experiment(parser, wide, queue, scan, index, vectors, large, bank, customers)
+    run_experiment(parser, wide, queue, scan, index, vectors, large, updates, restart, bank, customers)
 
 
 if __name__ == "__main__":
