@@ -285,6 +285,30 @@ async def updates(_stack: ExitStack, args: argparse.Namespace) -> None:
             print(markdown.row(binary.name, f"{rate:,.0f}", f"{gap:.2f} s"), flush=True)
 
 
+async def expiry(_stack: ExitStack, args: argparse.Namespace) -> None:
+    """100,000 rows of one node expire. Each read that misses the block cache takes 2 ms."""
+    print(markdown.head("Build", "Rows purged in a second, over at most 60 s"))
+    for binary in filter(None, (args.baseline, args.binary)):
+        with ExitStack() as own:
+            settings = '[rows]\nmemory_max = "64MiB"\ncheckpoint_period = "1s"'
+            cluster, disk = single_node(own, binary, args.port, settings)
+            table = await Table.create(cluster, "k.t", factor=1)
+            table.insert += " USING TTL 15"
+            await table.load([(p, 0) for p in range(100_000)], lambda: os.urandom(1000))
+            await asyncio.sleep(2)
+            disk.delay(read_s=0.001)
+            stored = partial(cluster.metric, 1, "accordd_row_stored_bytes")
+            loaded = stored()
+            while (first := stored()) > 0.95 * loaded:
+                await asyncio.sleep(0.1)
+            began = time.perf_counter()
+            while (left := stored()) > 0.05 * loaded and time.perf_counter() < began + 60:
+                await asyncio.sleep(0.1)
+            rate = (first - left) / loaded * 100_000 / (time.perf_counter() - began)
+            disk.delay()
+            print(markdown.row(binary.name, f"{rate:,.0f}"), flush=True)
+
+
 async def restart(_stack: ExitStack, args: argparse.Namespace) -> None:
     """The peak memory of one node that takes 640,000 small rows in a minute, and of its next start."""
     print(markdown.head("Build", "To serve", "To start", "Start"))
@@ -357,12 +381,12 @@ def run_experiment(parser: argparse.ArgumentParser, *choices: Experiment) -> Non
 
 def main() -> None:
     parser = argparse.ArgumentParser(formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--baseline", type=Path, help="the build to compare with, for the last four experiments")
+    parser.add_argument("--baseline", type=Path, help="the build to compare with, for the last five experiments")
     parser.add_argument("--memory-max", default="2GiB", help="[rows] memory_max")
     parser.add_argument("--records", type=int, default=5_000_000, help="for `large` and `customers`")
     parser.add_argument("--width", type=int, default=1, help="rows per partition, for `index`")
     parser.add_argument("--rounds", type=int, default=7)
-    run_experiment(parser, wide, queue, scan, index, vectors, large, updates, restart, bank, customers)
+    run_experiment(parser, wide, queue, scan, index, vectors, large, updates, expiry, restart, bank, customers)
 
 
 if __name__ == "__main__":

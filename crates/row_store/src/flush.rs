@@ -2,6 +2,7 @@
 
 use crate::buffer::Deltas;
 use crate::delta::Delta;
+use crate::snapshot::READ_AHEAD_MAX;
 use crate::update::{Replaced, Update};
 use crate::{Buffer, Change, Cursor, Error, GroupHorizons, Run, Snapshot, Spill, Summary, key, spill};
 use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Size, paranoid};
@@ -12,9 +13,6 @@ use std::sync::Arc;
 /// writes may wait for the progress, so a batch is small.
 const BATCH_ENTRIES: Size = Size::new("batch of a flush", 128, 1);
 const BATCH_BYTES: usize = 1 << 20;
-
-/// The number of entries that [`Flush::announcing_to`] passes at once. Their blocks must stay cached until they are merged.
-const ANNOUNCED_ENTRIES: usize = 256;
 
 /// The sealed buffers of all stores, and what the tree covers once they are flushed.
 #[derive(Clone, Debug, Default)]
@@ -42,8 +40,8 @@ pub struct Flush<'a> {
     /// The entries of all partitions, and those of them that have been merged.
     entry_count: usize,
     merged_count: usize,
-    /// Announces entries until it has passed this many.
-    announce: Box<dyn FnMut(usize) + 'a>,
+    /// The entries that have not been passed to [`Snapshot::read_ahead`].
+    unannounced: Box<dyn Iterator<Item = (&'a Key, &'a [u8])> + 'a>,
     buffers: &'a [Arc<Buffer>],
     /// The last name that was merged in the next partition.
     after: Option<&'a Bytes>,
@@ -76,6 +74,10 @@ impl<'a> Flush<'a> {
         let ready = Box::new(std::iter::once(Ok(position)));
         let update = Update::new(format, snapshot, summary);
         let entry_count = partitions.iter().map(|(_, deltas)| deltas.len()).sum();
+        let entries_of = |(key, deltas): (&'a Key, &'a Deltas)| {
+            deltas.range((Bound::Unbounded, Bound::Unbounded), false).map(move |(name, _)| (key, &name[..]))
+        };
+        let unannounced = Box::new(partitions.clone().into_iter().rev().flat_map(entries_of));
         Self {
             update,
             stored: snapshot.cursor(),
@@ -83,7 +85,7 @@ impl<'a> Flush<'a> {
             partitions,
             entry_count,
             merged_count: 0,
-            announce: Box::new(|_| {}),
+            unannounced,
             buffers: &checkpoint.buffers,
             after: None,
             ready,
@@ -97,23 +99,6 @@ impl<'a> Flush<'a> {
     #[must_use]
     pub fn spilling_to(self, spill: &'a dyn Spill) -> Self {
         Self { spill: Some(spill), ..self }
-    }
-
-    /// Passes the partitions and names of the entries to `announce` shortly before it reads their stored values.
-    #[must_use]
-    pub fn announcing_to(self, announce: impl Fn(&[(&Key, &Bytes)]) + 'a) -> Self {
-        let entries_of = |(key, deltas): (&'a Key, &'a Deltas)| {
-            deltas.range((Bound::Unbounded, Bound::Unbounded), false).map(move |(name, _)| (key, name))
-        };
-        let mut upcoming = self.partitions.clone().into_iter().rev().flat_map(entries_of);
-        let mut announced = 0;
-        let announce = Box::new(move |count| {
-            while announced < count {
-                announce(&Vec::from_iter(upcoming.by_ref().take(ANNOUNCED_ENTRIES)));
-                announced += ANNOUNCED_ENTRIES;
-            }
-        });
-        Self { announce, ..self }
     }
 
     /// The share of the entries that have been merged, from 0 to 1.
@@ -138,7 +123,6 @@ impl<'a> Flush<'a> {
         };
         let mut old_header = None;
         if self.after.is_none() {
-            (self.announce)(self.merged_count + 1);
             old_header = (self.stored)(&stored)?;
             let merged = deltas.get(HEADER).map(|delta| merge(HEADER, old_header.as_ref(), delta)).transpose()?;
             self.header = merged.or_else(|| old_header.clone());
@@ -149,8 +133,10 @@ impl<'a> Flush<'a> {
         let mut changes = Vec::new();
         let mut bytes = 0;
         for (name, delta) in deltas.range((from, Bound::Unbounded), false) {
+            if self.merged_count.is_multiple_of(READ_AHEAD_MAX) {
+                self.update.snapshot.read_ahead(&Vec::from_iter(self.unannounced.by_ref().take(READ_AHEAD_MAX)));
+            }
             self.merged_count += 1;
-            (self.announce)(self.merged_count);
             stored.truncate(name_start);
             stored.extend_from_slice(name);
             let old = if **name == *HEADER { old_header.take() } else { (self.stored)(&stored)? };

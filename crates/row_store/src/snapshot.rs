@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::vector_codes::{Coder, VectorCodes};
 use imbl::OrdMap;
-use protocol::{Bytes, Span, TableId, VectorQuery, paranoid};
+use protocol::{Bytes, Key, Span, TableId, VectorQuery, paranoid};
 use std::sync::Arc;
 
 /// A stored key with its new value. `None` deletes the key.
@@ -15,6 +15,9 @@ pub type Scan<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Error>> + 'a>
 /// Looks up keys, each above the one before.
 pub type Cursor<'a> = Box<dyn FnMut(&[u8]) -> Result<Option<Bytes>, Error> + 'a>;
 
+/// The most entries for one call of [`Snapshot::read_ahead`]. Their blocks must stay cached until they are read.
+pub(crate) const READ_AHEAD_MAX: usize = 256;
+
 /// An immutable version of the stored tree. Its calls may block on the disk.
 pub trait Snapshot: Send + Sync {
     /// The value of `key`.
@@ -24,6 +27,9 @@ pub trait Snapshot: Send + Sync {
     fn cursor(&self) -> Cursor<'_> {
         Box::new(|key| self.get(key))
     }
+
+    /// Announces that these entries, each a partition and a name, and their headers are about to be read one by one.
+    fn read_ahead(&self, _upcoming: &[(&Key, &[u8])]) {}
 
     /// The keys and values in `span`, in ascending or descending order.
     fn scan(&self, span: &Span, backwards: bool) -> Scan<'_>;

@@ -3,10 +3,11 @@
 //! Purges are scheduled by records in the tree. A compaction filter sees neither a partition's header nor the files
 //! that no merge touches. A periodic scan would read all the data.
 
+use crate::snapshot::READ_AHEAD_MAX;
 use crate::update::Update;
-use crate::{Change, Checkpoint, Error, GroupHorizons, Snapshot, Summary, key};
+use crate::{Change, Checkpoint, Error, GroupHorizons, Scan, Snapshot, Summary, key};
 use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Span, TableId, invariant};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The least that one entry counts against a step's budget, in bytes.
 const ENTRY_COST: usize = 128;
@@ -77,8 +78,13 @@ impl Sweeper {
         let span = Span { start, end: Some(first_due_after(summary.highest_horizon())) };
         let mut batch = SweepBatch { update: Update::new(format, snapshot, summary), changes: BTreeMap::new(), budget };
         let mut was_due = false;
-        for entry in snapshot.scan(&span, false) {
-            let (due, _) = entry?;
+        let mut due_keys = snapshot.scan(&span, false);
+        let mut window = VecDeque::new();
+        loop {
+            if window.is_empty() {
+                window = next_window(snapshot, &mut due_keys, batch.budget)?;
+            }
+            let Some(due) = window.pop_front() else { break };
             was_due = true;
             if self.resume.replace(due.clone()).as_ref() != Some(&due) {
                 self.header = None;
@@ -160,6 +166,15 @@ impl Sweeper {
         batch.changes.insert(due.clone(), None);
         Ok(true)
     }
+}
+
+/// The next due keys, but no more than `budget` can cover. Their entries lie anywhere in the tree, so it announces them.
+fn next_window(snapshot: &dyn Snapshot, due_keys: &mut Scan<'_>, budget: usize) -> Result<VecDeque<Bytes>, Error> {
+    let count = budget.div_ceil(ENTRY_COST).clamp(1, READ_AHEAD_MAX);
+    let window: VecDeque<Bytes> = due_keys.take(count).map(|entry| Ok(entry?.0)).collect::<Result<_, Error>>()?;
+    let entries = Vec::from_iter(window.iter().filter_map(|due| key::decode_entry(key::due_entry(due)?).ok()));
+    snapshot.read_ahead(&Vec::from_iter(entries.iter().map(|(partition, name)| (partition, *name))));
+    Ok(window)
 }
 
 fn first_due_after(horizon: Hlc) -> Bytes {

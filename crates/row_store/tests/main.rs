@@ -7,4 +7,5 @@ mod group_horizons;
 mod held;
 mod model;
 mod pages;
+mod read_ahead;
 mod toy;

@@ -1,10 +1,11 @@
-//! Reads the rows that a checkpoint is about to merge on several threads, so that it finds their blocks in the caches.
+//! Reads the rows that a checkpoint or the sweeper is about to change on several threads, so that it finds their blocks
+//! in the caches.
 //!
-//! A checkpoint reads the stored value of each changed row. A disk serves many reads at once in about the time of one.
+//! Both read the stored value of each row. A disk serves many reads at once in about the time of one.
 
 use super::tables::Tables;
 use crate::key;
-use protocol::{Bytes, Key};
+use protocol::Key;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -19,8 +20,8 @@ const SLOW_LOOKUP: Duration = Duration::from_micros(100);
 const SAMPLES: usize = 6;
 
 /// Reads the entries `upcoming`, each a partition and a name, if they seem not to be cached.
-pub(super) fn read_ahead(tables: &Tables, upcoming: &[(&Key, &Bytes)]) {
-    let is_slow = |(partition, name): &&(&Key, &Bytes)| {
+pub(super) fn read_ahead(tables: &Tables, upcoming: &[(&Key, &[u8])]) {
+    let is_slow = |(partition, name): &&(&Key, &[u8])| {
         let began = Instant::now();
         read(tables, partition, name);
         began.elapsed() >= SLOW_LOOKUP
@@ -36,13 +37,13 @@ pub(super) fn read_ahead(tables: &Tables, upcoming: &[(&Key, &Bytes)]) {
                     read(tables, partition, name);
                 }
             };
-            // Without a thread, the checkpoint reads these entries itself.
+            // Without a thread, the caller reads these entries itself.
             let _ = thread::Builder::new().name("rows-read-ahead".to_owned()).spawn_scoped(scope, read_all);
         }
     });
 }
 
-/// Reads a partition's header and one entry, without the pieces of a large value. The checkpoint meets any error again.
+/// Reads a partition's header and one entry, without the pieces of a large value. The caller meets any error again.
 fn read(tables: &Tables, partition: &Key, name: &[u8]) {
     let mut stored = key::partition_prefix(partition);
     let _ = tables.stored(&stored);

@@ -241,6 +241,10 @@ impl Snapshot for Tables {
         self.stored(key)?.map_or(Ok(None), |stored| pieces::join(self, key, stored))
     }
 
+    fn read_ahead(&self, upcoming: &[(&protocol::Key, &[u8])]) {
+        super::read_ahead::read_ahead(self, upcoming);
+    }
+
     fn cursor(&self) -> Cursor<'_> {
         let mut stored = self.stored_cursor();
         Box::new(move |key| stored(key)?.map_or(Ok(None), |stored| pieces::join(self, key, stored)))

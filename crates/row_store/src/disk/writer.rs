@@ -3,7 +3,6 @@
 
 use super::levels::RUNS_URGENT;
 use super::pace::{PAUSE, Pace, REPORT_STRIDE, STRIDE};
-use super::read_ahead::read_ahead;
 use super::spill_file::SpillFiles;
 use super::store::Shared;
 use super::tree::{Version, lock};
@@ -134,8 +133,7 @@ impl Writer {
         }
         let Version { tables, summary, .. } = tree.current();
         let spill = SpillFiles(&tree.dir);
-        let flush = Flush::new(&**format, &*tables, tree.with_term_limit(&summary), checkpoint).spilling_to(&spill);
-        let mut flush = flush.announcing_to(|upcoming| read_ahead(&tables, upcoming));
+        let mut flush = Flush::new(&**format, &*tables, tree.with_term_limit(&summary), checkpoint).spilling_to(&spill);
         let mut count = 0u64;
         let changes = std::iter::from_fn(|| {
             count += 1;
