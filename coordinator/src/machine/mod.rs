@@ -216,11 +216,13 @@ impl<H: Hooks> Coordinator<H> {
     /// Whether `asker` can leave `id` to this node. If both are only checking its status, the lower node id proceeds,
     /// unless it is cut off from a quorum. It would then keep the nodes that reach one from recovering for ever.
     pub fn is_coordinating(&self, id: TxnId, asker: NodeId) -> bool {
-        let failed = &self.laggards.suspicions().failed;
+        let suspicions = self.laggards.suspicions();
+        // Behind a cut link a node has not failed, because most of its peers reach it.
+        let missing = || suspicions.failed.union(&suspicions.unreachable);
         self.coordinations.get(&id).is_some_and(|work| match &work.phase {
             Phase::Execute(phase) => !phase.is_observing,
             Phase::Locate(_) => false,
-            Phase::Inquire(phase) => self.config.node < asker && phase.can_finish_without(failed),
+            Phase::Inquire(phase) => self.config.node < asker && phase.can_finish_without(&missing()),
             _ => true,
         })
     }

@@ -161,8 +161,11 @@ fn recovering_node_retains_the_outcome() {
 fn an_inquirer_that_reaches_no_quorum_leaves_the_recovery_to_others() {
     let mut stage = Stage::named(id(5), vec![key(1)]);
     for (failed, proceeds) in [(NodeSet::new(), true), (nodes(3..=3), true), (nodes(2..=3), false)] {
-        stage.turn(vec![CoordinatorInput::Suspicions(Arc::new(Suspicions { failed, ..Suspicions::default() }))]);
-        assert_eq!(stage.coordinator.is_coordinating(id(5), NodeId(2)), proceeds);
+        let cut_off = Suspicions { unreachable: failed.clone(), ..Suspicions::default() };
+        for suspicions in [Suspicions { failed, ..Suspicions::default() }, cut_off] {
+            stage.turn(vec![CoordinatorInput::Suspicions(Arc::new(suspicions))]);
+            assert_eq!(stage.coordinator.is_coordinating(id(5), NodeId(2)), proceeds);
+        }
     }
 }
 
