@@ -75,6 +75,8 @@ pub(crate) struct SimNode {
     pub(crate) stall: Stall,
     /// The end of the last stall of the journal, or of the last pause that a slowness has replaced.
     pub(crate) delayed_until: u64,
+    /// The end of the last pause that a slowness has replaced. Its events stay deferred until then.
+    pub(crate) paused_until: u64,
     /// No sync completes before this time.
     pub(crate) hung_until: u64,
     /// If set, the next sync fails. Holds the effect on unsynced records and the ticks until restart.
@@ -122,6 +124,7 @@ impl SimNode {
             wall_start,
             stall: Stall::default(),
             delayed_until: 0,
+            paused_until: 0,
             hung_until: 0,
             next_sync_fails: None,
             not_durable_from: None,

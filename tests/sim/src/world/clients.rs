@@ -108,7 +108,7 @@ impl World<'_> {
         let is_late = |waiting: &Waiting| {
             let node = &self.nodes[waiting.node.0 as usize - 1];
             let is_same = node.is_up && node.incarnation == waiting.incarnation;
-            is_same && waiting.since.max(node.stall.until).saturating_add(timeout) < self.time
+            is_same && waiting.since.max(node.stall.until).max(node.paused_until).saturating_add(timeout) < self.time
         };
         self.waiting.iter().find(|(_, waiting)| is_late(waiting)).map(|(number, _)| *number)
     }

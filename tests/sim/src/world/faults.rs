@@ -51,6 +51,9 @@ impl World<'_> {
             Fault::Slow { step, ticks } => {
                 let state = self.node(node);
                 state.delayed_until = state.delay_end();
+                if state.stall.step.is_none() {
+                    state.paused_until = state.paused_until.max(state.stall.until);
+                }
                 state.stall = Stall { until: until(ticks), step: Some(step) };
             }
             Fault::ClockJump(micros) => self.shift_clock(node, micros),

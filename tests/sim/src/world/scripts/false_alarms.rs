@@ -73,6 +73,22 @@ fn a_pause_excuses_a_refusal_although_the_node_became_slow_during_it() {
 }
 
 #[test]
+fn a_client_waits_from_the_end_of_a_pause_although_the_node_became_slow_during_it() {
+    let mut world = calm();
+    world.options.fault_end = 1000;
+    let faults = [(Fault::Pause(100), FaultClass::Pause), (Fault::Slow { step: 1, ticks: 10 }, FaultClass::SlowNode)];
+    world.options.storm.planned = faults.map(|(fault, class)| Planned { at: 0, node: NODE, fault, class }).into();
+    let incarnation = world.node(NODE).incarnation;
+    world.waiting.insert(7, crate::world::clients::Waiting { node: NODE, incarnation, since: world.time });
+    world.fault(0);
+    world.fault(1);
+    world.time += (100 + 2 * world.options.deadline) * TICK;
+    assert_eq!(world.unanswered(), None);
+    world.time += 1;
+    assert_eq!(world.unanswered(), Some(7));
+}
+
+#[test]
 fn a_short_pause_does_not_end_a_longer_one() {
     let mut world = calm();
     world.options.fault_end = 1000;
