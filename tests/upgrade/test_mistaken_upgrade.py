@@ -7,6 +7,7 @@ from .load import bank
 from .release import CURRENT_VERSION, FLOOR, NEW, OLD
 
 ADVICE = "stop all nodes, and then start the new release on each"
+LISTEN = "peer_port.listen"
 
 
 class MistakenUpgrade(unittest.TestCase):
@@ -31,12 +32,13 @@ class MistakenUpgrade(unittest.TestCase):
             cluster.configure({})
             cluster.launch(NEW, 3)
             wait_until("node 3 has started", lambda: "node 3 is ready" in cluster.log(3).partition("migrating it")[2])
-            cluster.configure({HOLD: FLOOR - 1})
+            # A held release, unlike an earlier one, takes the floor from a peer that dials it. So only node 1 dials.
+            cluster.configure({HOLD: FLOOR - 1, LISTEN: f"{cluster.host}:{cluster.address(9).peer_port}"})
             cluster.launch(OLD, 1)
             wait_until("node 3 has said what to do", lambda: ADVICE in cluster.log(3))
 
             cluster.shut_down(1)
-            del cluster.settings[HOLD]
+            del cluster.settings[HOLD], cluster.settings[LISTEN]
             cluster.configure({})
             cluster.start(NEW, 1, 2)
             cluster.wait_for_version(CURRENT_VERSION)
