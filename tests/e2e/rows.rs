@@ -176,7 +176,8 @@ async fn deleted_values_leave_all_files_of_an_idle_node() {
     let mut cases = Vec::new();
     for mode in ["full", "off"] {
         for (index, removal) in REMOVALS.iter().enumerate() {
-            let (table, secret) = (format!("k.{mode}{index}"), secret());
+            let table = format!("k.{mode}{index}");
+            let secret = secret();
             let columns = "(p int, c int, v text, PRIMARY KEY (p, c))";
             // A quorum table purges the rows under a deleted range together with its tombstone.
             let grace = if mode == "off" && matches!(index, 2 | 3) { 1 } else { 864_000 };
@@ -231,7 +232,7 @@ async fn rows_that_fill_the_disk_can_be_deleted_truncated_and_dropped() {
         ok(&connection, &format!("CREATE TABLE k.{table} (p int, c int, v blob, PRIMARY KEY (p, c))")).await;
         let text = format!("INSERT INTO k.{table} (p, c, v) VALUES (1, ?, ?)");
         let insert = async |row| run(&connection, &text, &[int(row), bytes(&value(row))]).await;
-        // A refusal counts only once the journal has given up what it can.
+        // A refusal counts only once the journal has deleted its old segments.
         let mut rows = 0;
         let mut refusals = 0;
         while refusals < 20 {
@@ -241,7 +242,8 @@ async fn rows_that_fill_the_disk_can_be_deleted_truncated_and_dropped() {
                 refusals += 1;
                 sleep(Duration::from_millis(100)).await;
             } else {
-                (rows, refusals) = (rows + 1, 0);
+                rows += 1;
+                refusals = 0;
             }
         }
         assert!(rows > 300, "{rows} rows fill the disk");

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 /// How far the buffers may exceed their limit through transactions that other nodes decide, in bytes.
 const EXCESS_MAX: usize = 64 << 20;
 
-/// The checkpointer reserves disk space anew whenever the buffers have grown by this many bytes. A burst of writes
+/// The checkpointer renews its reserve on disk whenever the buffers have grown by this many bytes. A burst of writes
 /// could otherwise fill the disk with the journal, and leave no space for the checkpoint that would shorten it.
 const RESERVE_STEP: usize = 2 << 20;
 

@@ -60,28 +60,29 @@ fn assert_excused_for_one_deadline(mut world: World<'_>) {
     }
 }
 
-#[test]
-fn a_pause_excuses_a_refusal_although_the_node_became_slow_during_it() {
+/// A world whose node has begun a pause of 100 ticks, and has become slow at once.
+fn slowed_during_a_pause() -> World<'static> {
     let mut world = calm();
     world.options.fault_end = 1000;
     let faults = [(Fault::Pause(100), FaultClass::Pause), (Fault::Slow { step: 1, ticks: 10 }, FaultClass::SlowNode)];
     world.options.storm.planned = faults.map(|(fault, class)| Planned { at: 0, node: NODE, fault, class }).into();
     world.fault(0);
     world.fault(1);
+    world
+}
+
+#[test]
+fn a_pause_excuses_a_refusal_although_the_node_became_slow_during_it() {
+    let mut world = slowed_during_a_pause();
     world.time += 110 * TICK;
     assert_excused_for_one_deadline(world);
 }
 
 #[test]
 fn a_client_waits_from_the_end_of_a_pause_although_the_node_became_slow_during_it() {
-    let mut world = calm();
-    world.options.fault_end = 1000;
-    let faults = [(Fault::Pause(100), FaultClass::Pause), (Fault::Slow { step: 1, ticks: 10 }, FaultClass::SlowNode)];
-    world.options.storm.planned = faults.map(|(fault, class)| Planned { at: 0, node: NODE, fault, class }).into();
+    let mut world = slowed_during_a_pause();
     let incarnation = world.node(NODE).incarnation;
     world.waiting.insert(7, crate::world::clients::Waiting { node: NODE, incarnation, since: world.time });
-    world.fault(0);
-    world.fault(1);
     world.time += (100 + 2 * world.options.deadline) * TICK;
     assert_eq!(world.unanswered(), None);
     world.time += 1;
