@@ -172,6 +172,9 @@ impl Inquiring {
             subject.answer(env, ClientOutcome::Unknown);
             return Transition::End;
         }
+        if !self.tracker.is_reached() && self.attempt > 0 {
+            env.laggards.note_unanswered(&subject.replicas().without(&self.heard));
+        }
         if self.tracker.is_reached() || self.attempt >= env.config.attempts_max {
             return self.conclude(subject, env);
         }

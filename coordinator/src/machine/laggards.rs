@@ -33,6 +33,8 @@ const SMOOTHING: u64 = 8;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Laggards {
     nodes: NodeSet,
+    /// The replicas that have left a status check without a quorum, and have not replied since.
+    unanswered: NodeSet,
     suspicions: Arc<Suspicions>,
     voters: Vec<Voter>,
 }
@@ -104,6 +106,23 @@ impl Laggards {
     /// Marks nodes that did not reply in time as late.
     pub(super) fn missed(&mut self, silent: &NodeSet) {
         self.nodes = self.nodes.union(silent);
+    }
+
+    pub(super) fn note_unanswered(&mut self, silent: &NodeSet) {
+        self.unanswered = self.unanswered.union(silent);
+    }
+
+    #[inline]
+    pub(super) fn note_reply(&mut self, from: NodeId) {
+        if !self.unanswered.is_empty() {
+            self.unanswered.remove(from);
+        }
+    }
+
+    /// The nodes whose replies this one does not get. Behind a cut link a node has not failed, because most of its peers
+    /// reach it. The failure detector's verdicts are only advice, so the coordinator's own experience counts too.
+    pub(super) fn missing(&self) -> NodeSet {
+        self.suspicions.failed.union(&self.suspicions.unreachable).union(&self.unanswered)
     }
 
     pub(super) fn suspect(&mut self, suspicions: Arc<Suspicions>) {

@@ -216,13 +216,10 @@ impl<H: Hooks> Coordinator<H> {
     /// Whether `asker` can leave `id` to this node. If both are only checking its status, the lower node id proceeds,
     /// unless it is cut off from a quorum. It would then keep the nodes that reach one from recovering for ever.
     pub fn is_coordinating(&self, id: TxnId, asker: NodeId) -> bool {
-        let suspicions = self.laggards.suspicions();
-        // Behind a cut link a node has not failed, because most of its peers reach it.
-        let missing = || suspicions.failed.union(&suspicions.unreachable);
         self.coordinations.get(&id).is_some_and(|work| match &work.phase {
             Phase::Execute(phase) => !phase.is_observing,
             Phase::Locate(_) => false,
-            Phase::Inquire(phase) => self.config.node < asker && phase.can_finish_without(&missing()),
+            Phase::Inquire(phase) => self.config.node < asker && phase.can_finish_without(&self.laggards.missing()),
             _ => true,
         })
     }
@@ -423,6 +420,7 @@ impl<H: Hooks> Machine for Coordinator<H> {
                     );
                 }
                 CoordinatorInput::Reply { from, reply } => {
+                    self.laggards.note_reply(from);
                     // A replica holds the request of a contended transaction, so its vote is late on purpose.
                     let is_held = !self.slow_keys.contended.is_empty()
                         && self.coordinations.get(&reply.txn_id).is_some_and(|one| one.subject.is_contended);

@@ -169,6 +169,16 @@ fn an_inquirer_that_reaches_no_quorum_leaves_the_recovery_to_others() {
     }
 }
 
+#[test]
+fn an_inquirer_whose_poll_has_timed_out_leaves_the_recovery_to_others() {
+    let mut stage = Stage::named(id(5), vec![key(1)]);
+    assert!(stage.coordinator.is_coordinating(id(5), NodeId(2)));
+    for _ in 0..2 {
+        assert!(stage.wait(Micros::from_secs(5)).sends("CheckStatus"));
+    }
+    assert!(!stage.coordinator.is_coordinating(id(5), NodeId(2)));
+}
+
 fn at_key(number: u8, status: Status) -> SliceReport {
     SliceReport { keys: Participants::of_keys(vec![key(number)]), ..slice(status) }
 }
