@@ -31,10 +31,9 @@ struct PeriodCounts {
 /// The open transactions of one period and epoch.
 pub(crate) struct OpenPeriod {
     pub(crate) start: Hlc,
-    /// Once for each key.
-    pub(crate) count: u64,
-    /// Each key with its share of `count`.
-    pub(crate) keys: Vec<(Key, u64)>,
+    pub(crate) epoch: Epoch,
+    /// Their distinct keys.
+    pub(crate) keys: Vec<Key>,
 }
 
 /// The counts of one store, by shard index, period number and the epoch of the ids.
@@ -122,7 +121,8 @@ impl Ledger {
         let mut periods = Vec::new();
         let all = self.by_period.range_mut((shard, 0, Epoch(0))..(shard, bound.0 / self.period, Epoch(0)));
         for ((_, number, epoch), counts) in all.filter(|((.., epoch), counts)| counts.open > 0 && *epoch < before) {
-            let mut period = OpenPeriod { start: Hlc(number * self.period), count: counts.open, keys: Vec::new() };
+            let start = Hlc(number * self.period);
+            let mut period = OpenPeriod { start, epoch: *epoch, keys: Vec::new() };
             let mut seen = BTreeSet::new();
             let mut found = 0;
             for index in 0..counts.keys.len() {
@@ -132,14 +132,14 @@ impl Ledger {
                     continue;
                 }
                 seen.insert(key.clone());
-                period.keys.push((key.clone(), count));
+                period.keys.push(key.clone());
                 counts.keys.swap(period.keys.len() - 1, index);
                 found += count;
-                if found >= period.count {
+                if found >= counts.open {
                     break;
                 }
             }
-            paranoid!(found == period.count, "the ledger counts the open entries of its keys");
+            paranoid!(found == counts.open, "the ledger counts the open entries of its keys");
             periods.push(period);
         }
         periods

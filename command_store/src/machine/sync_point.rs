@@ -41,7 +41,7 @@ impl<H: Hooks> CommandStore<H> {
             Settled { gc_before, periods: periods.collect(), ahead, open: Vec::new() }.join(Settled::default());
         if let Some(except) = &settle.except {
             self.leave_out(&mut counts, settle, &except.keys);
-            counts.open = self.open_keys(settle, except);
+            self.sort_open_keys(&mut counts, settle, except);
         }
         self.answer(turn, reply_to, ReplyVerb::Settled(counts), true);
     }

@@ -97,13 +97,18 @@ fn check_finished(nodes: &[SimNode], ghost: &mut Ghost) {
 fn check_reads(ghost: &mut Ghost, language: &dyn Semantics) {
     let mut writers: BTreeMap<u32, Vec<(Timestamp, Vec<u32>)>> = BTreeMap::new();
     let mut reads: Vec<(TxnId, Timestamp, bool, u32, Vec<u32>)> = Vec::new();
-    let is_on_lists = |route: &protocol::Route| route.keys().iter().all(|key| key.table == crate::list_append::table());
-    for (id, txn) in ghost.txns.iter().filter(|(_, txn)| txn.route.as_ref().is_none_or(is_on_lists)) {
+    let is_list = |key: &Key| key.table == crate::list_append::table();
+    let has_list = |route: &protocol::Route| route.keys().iter().any(is_list);
+    for (id, txn) in ghost.txns.iter().filter(|(_, txn)| txn.route.as_ref().is_none_or(has_list)) {
         // A split bundle never gets a whole outcome if its only replica loses its disk.
         let outcome = txn.known_outcome(*id, language);
         let (Some(Decision::Commit(at)), Some(outcome)) = (txn.decided, outcome) else { continue };
-        for (key, write) in &outcome.writes {
+        for (key, write) in outcome.writes.iter().filter(|(key, _)| is_list(key)) {
             writers.entry(number_of(key)).or_default().push((at, crate::list_append::decode_list(write)));
+        }
+        // A result names no tables, so only T-DSG checks the reads of a bundle that has members on another one.
+        if txn.route.as_ref().is_some_and(|route| !route.keys().iter().all(is_list)) {
+            continue;
         }
         for (key, list) in observations(&outcome.result) {
             reads.push((*id, at, outcome.result.kind == protocol::bundle::KIND, key, list));

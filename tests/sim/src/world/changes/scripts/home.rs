@@ -80,6 +80,23 @@ fn a_stuck_transaction_stops_only_its_own_key_and_is_named() -> Outcome {
 }
 
 #[test]
+fn a_bundle_that_waits_for_a_stuck_transaction_stops_no_key_of_its_other_members() -> Outcome {
+    let mut scene = Scene::with_home(5, None)?;
+    scene.start_spanning(1, |name, _| if name == "PreAccept" { Ruling::Pass } else { Ruling::Hold })?;
+    let east = scene.east();
+    scene.world.lose_region(&east, Some(Outage::Dead));
+    scene.lift_rule();
+    scene.world.start_probe(NodeId(2), vec![scene.world.probe_key("lists", 0)]);
+    scene.write(2)?;
+    assert_eq!(scene.world.counters.get("BundleSplit").min(1), 1);
+    scene.world.await_features_without(&east, BOUND);
+    scene.checked()?;
+    assert_eq!(scene.world.counters.get("without a region: the feed"), 1);
+    scene.world.take_snapshot(NodeId(2)).map_err(|error| error.to_string())?;
+    scene.end()
+}
+
+#[test]
 fn the_feed_of_a_table_waits_for_its_own_old_transaction() {
     let script = |mutant| {
         let mut scene = Scene::with_home(5, mutant)?;
