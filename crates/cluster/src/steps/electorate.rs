@@ -115,9 +115,11 @@ impl<H: Hooks> Planner<'_, H> {
             // Without stuck keys, a transaction that waits for an unavailable shard would keep the earlier placement open.
             None => !self.cluster.topology.is_blocked(shard),
         };
-        // If garbage collection goes on, only this node misses the replicas.
+        // If garbage collection goes on, only this node misses the replicas, unless it does not wait for them.
+        let is_unawaited =
+            self.dispute.is_some() && (self.cluster.topology.is_blocked(shard) || down.count_in(&set.fenced) > 0);
         let may_shrink = is_agreed
-            && self.urgency.is_collection_stalled
+            && (self.urgency.is_collection_stalled || is_unawaited)
             && !down.is_empty()
             && shard.placements.len() < PLACEMENTS_MAX
             && shard.placements.iter().all(|placement| placement.current.has_quorum_without(down));
@@ -128,7 +130,8 @@ impl<H: Hooks> Planner<'_, H> {
             let in_use = self.cluster.topology.shards().iter().filter(|shard| !shard.is_closed);
             let electors = if set.is_slow { set.voters() } else { set.electorate.without(&set.fenced) };
             // The fast path alone is not worth the rows that a move has streamed. At one site a further round is cheap.
-            overdue.count_in(&electors) > 0
+            // Slow replicas would otherwise stay so until a move, which waits for the fenced ones that are down.
+            (overdue.count_in(&electors) > 0 || (set.is_slow && is_unawaited))
                 && self.metadata().moving.is_none()
                 && (set.is_slow || self.cluster.spans_data_centres(&set.nodes))
                 && (self.dispute.is_some() || !self.lacks_quorum_in(in_use))

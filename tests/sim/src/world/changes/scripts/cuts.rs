@@ -91,6 +91,26 @@ fn slow_replicas_get_a_fast_path_again_once_the_nodes_agree_on_a_lost_region() -
     scene.end()
 }
 
+/// The region returns for a moment, so the cluster waits for it again while the shards still have it fenced.
+#[test]
+fn slow_replicas_get_a_fast_path_again_beside_fenced_ones_that_are_down() -> Outcome {
+    let mut scene = in_regions(5, None);
+    scene.world.outlast_cuts(EAST_WEST, BOUND);
+    let east = scene.east();
+    scene.world.lose_region(&east, Some(Outage::Dead));
+    scene.run_for(400)?;
+    scene.world.order_fencing(NodeId(2), NodeId(1));
+    scene.until("the fencing", |cluster| cluster.metadata.map.fenced == east)?;
+    scene.world.return_region(&east);
+    scene.until("the return", |cluster| cluster.metadata.map.fenced != east)?;
+    scene.world.lose_region(&east, Some(Outage::Dead));
+    assert!(is_slow(&scene.world.newest_cluster()));
+    scene.until("a fast path", |cluster| !is_slow(cluster))?;
+    scene.world.await_features_without(&east, BOUND);
+    scene.checked()?;
+    scene.end()
+}
+
 /// Only the first region votes for the append, and a majority without it resolves a later time.
 #[test]
 fn no_recovery_commits_a_transaction_of_slow_replicas_below_the_feed() {
