@@ -294,6 +294,12 @@ impl Ghost {
         self.txns.get(&split_id(id).0).is_some_and(|txn| txn.decided.is_some())
     }
 
+    /// The highest id that any node has invalidated.
+    pub(crate) fn latest_invalidated(&self) -> Option<TxnId> {
+        let invalidated = self.txns.iter().filter(|(_, txn)| txn.decided == Some(Decision::Invalidate));
+        invalidated.map(|(id, _)| *id).max()
+    }
+
     // ---- replicas
     // ---------------------------------------------------------------------------------------------------------
 

@@ -222,7 +222,7 @@ impl World<'_> {
     }
 
     /// Each node gets the request from itself, so the replies reach no other coordinator.
-    fn tell_all(&mut self, txn_id: TxnId, route: Route, verb: Verb) {
+    pub(super) fn tell_all(&mut self, txn_id: TxnId, route: Route, verb: Verb) {
         let message = Message::Request(Request { txn_id, scope: Scope::Full(route), verb });
         for node in self.options.node_ids() {
             let message = Box::new(message.clone());
@@ -239,7 +239,9 @@ impl World<'_> {
             self.ghost.violate("T-CLOCK", format!("garbage collection waits {seconds} s for a clock"));
         }
         // A replica keeps an invalidation until its id is in the past, because the id could be proposed until then.
-        let mut latest = latest.max(self.clocks.latest_leftover.0);
+        // The cluster time falls behind an id if the only node that knew the time loses its disk, and all clocks go back.
+        let invalidated = self.ghost.latest_invalidated().map_or(0, |id| id.hlc().0);
+        let mut latest = latest.max(self.clocks.latest_leftover.0).max(invalidated);
         if !self.options.storm.keeps_time {
             // A clock's last value omits the ids of its workers.
             latest = self.ids.values().map(|id| id.hlc().0).fold(latest, u64::max);

@@ -6,7 +6,7 @@ use crate::options::TICK;
 use crate::script::Setting;
 use crate::world::World;
 use crate::world::real_time::Timed;
-use protocol::message::{BeginInvalidation, CheckStatus, Message, Request, Verb};
+use protocol::message::{BeginInvalidation, CheckStatus, CommitInvalidate, Message, Request, Verb};
 use protocol::{Ballot, ClientOutcome, Effect, Epoch, Hlc, NodeId, NotApplied, RequestId, Scope, TxnId, TxnShape};
 
 const NODE: NodeId = NodeId(1);
@@ -32,6 +32,21 @@ fn the_last_reads_turn_to_another_node_if_the_ids_of_one_have_expired() {
     world.close();
     assert!(world.answers.values().any(|answer| matches!(answer, ClientOutcome::NotApplied(_))));
     assert_eq!(world.ghost.violation, None);
+}
+
+#[test]
+fn the_final_collection_waits_until_an_invalidated_id_is_in_the_past() {
+    let mut world = calm();
+    let number = world.begin_scripted(NODE, 0, 1);
+    world.run();
+    let done = world.ids[&number];
+    let ahead = TxnId::new(done.epoch(), Hlc(done.hlc().0 + 400 * SECOND), NODE, done.shape());
+    let route = world.ghost.txns[&done].route.clone().expect("the transaction has run");
+    world.tell_all(ahead, route, Verb::CommitInvalidate(CommitInvalidate {}));
+    world.run();
+    world.close();
+    assert_eq!(world.ghost.violation, None);
+    assert!(true_time(&world) > ahead.hlc());
 }
 
 #[test]
