@@ -14,18 +14,21 @@
 //! takes an unfinished write without records for a rival of every write to its keys. An objection changes no state, and to
 //! consensus it is a lost message.
 
+mod attempts;
 mod clients;
 mod rivalry;
 #[cfg(test)]
 mod tests;
 
+use crate::cfk;
 use clients::Clients;
-use protocol::stamp::{Change, Objection, Stamp, Touch, Touches};
+pub(crate) use clients::IDLE_AFTER;
+use protocol::stamp::{Objection, Stamp, Touches};
 use protocol::{Bytes, Micros, Size, TxnId, invariant};
 use rivalry::{Rivalry, Written};
 use rustc_hash::{FxHashMap, FxHashSet};
-use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 /// How long a record is kept. Drivers give up on a request well before that.
@@ -34,12 +37,6 @@ const RETENTION: Micros = Micros::from_secs(20);
 /// The most records, and the most bytes of their touches. Together they take about 20 MiB.
 const RECORDS_MAX: Size = Size::new("recent writes", 1 << 17, 8);
 const TOUCH_BYTES_MAX: usize = 4 << 20;
-
-/// How much earlier than the write itself another attempt of it can have been sent, as far as a store looks.
-const SPECULATION_MAX: i64 = 2_000_000;
-
-/// A write that takes this many microseconds longer to arrive than an equal one counts as a stale attempt of that.
-const ATTEMPT_DELAY_MAX: u64 = 100_000;
 
 /// What has become of a recorded write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -108,6 +105,8 @@ pub(crate) struct RecentWrites {
     chains: FxHashMap<(u64, u64), Chain>,
     /// The numbers of the records of each unfinished transaction.
     unfinished: FxHashMap<TxnId, Range<u64>>,
+    /// The same for all transactions of the last [`attempts::SPECULATION_MAX`].
+    latest: BTreeMap<TxnId, Range<u64>>,
     /// The unfinished writes whose records a restart or an eviction may have taken.
     pub(crate) unrecorded: FxHashSet<TxnId>,
     pub(crate) clients: Clients,
@@ -119,19 +118,21 @@ impl RecentWrites {
         !self.unfinished.is_empty() && self.unfinished.contains_key(&id)
     }
 
-    /// Records the writes of the transaction `id` to the partitions that the store `owns`, or none of them.
-    pub(crate) fn admit(
+    /// Records the writes of the transaction `id` to the partitions that the store `owns`, or none of them. `known_at`
+    /// returns the transactions at one of those.
+    pub(crate) fn admit<'k>(
         &mut self,
         id: TxnId,
         stamps: &[(u8, Stamp)],
         owns: impl Fn(u64) -> bool,
+        known_at: impl Fn(u64) -> &'k [cfk::Entry],
         now: Micros,
     ) -> Result<(), Obstacle> {
         invariant!(!self.unfinished.contains_key(&id), "a store admits {id} once");
         let start = self.end();
         for (member, stamp) in stamps {
             for (partition, touches) in stamp.partitions.iter().filter(|(partition, _)| owns(*partition)) {
-                if let Err(obstacle) = self.judge(stamp, *partition, touches, start, now) {
+                if let Err(obstacle) = self.judge(stamp, (*partition, touches), &known_at, start, now) {
                     self.take_back(start);
                     return Err(obstacle);
                 }
@@ -140,6 +141,7 @@ impl RecentWrites {
         }
         if self.end() > start {
             self.unfinished.insert(id, start..self.end());
+            self.latest.insert(id, start..self.end());
         }
         Ok(())
     }
@@ -172,9 +174,13 @@ impl RecentWrites {
         self.first + self.records.len() as u64
     }
 
+    fn record(&self, number: u64) -> Option<&Record> {
+        self.records.get(number.checked_sub(self.first)? as usize)
+    }
+
     /// The records of a chain with their numbers, newest first.
     fn walk(&self, chain: &Chain) -> impl Iterator<Item = (u64, &Record)> {
-        let at = |number: u64| Some((number, self.records.get(number.checked_sub(self.first)? as usize)?));
+        let at = |number: u64| Some((number, self.record(number)?));
         std::iter::successors(
             at(chain.last),
             move |(number, record)| {
@@ -184,7 +190,14 @@ impl RecentWrites {
     }
 
     /// Checks one partition of a write. The records from the number `own` on are of earlier members of its bundle.
-    fn judge(&self, stamp: &Stamp, partition: u64, touches: &[u8], own: u64, now: Micros) -> Result<(), Obstacle> {
+    fn judge<'k>(
+        &self,
+        stamp: &Stamp,
+        (partition, touches): (u64, &[u8]),
+        known_at: impl Fn(u64) -> &'k [cfk::Entry],
+        own: u64,
+        now: Micros,
+    ) -> Result<(), Obstacle> {
         if self.clients.may_have_lost_rival(stamp) {
             return Err(Obstacle::Objection(Objection::TooOld));
         }
@@ -221,10 +234,13 @@ impl RecentWrites {
             }
             objection = objection.max(match rivalry {
                 Rivalry::Repeats => Some(Objection::Repeated),
-                Rivalry::Concurrent if !self.has_other_attempt(chain, stamp) => None,
+                Rivalry::Concurrent if self.other_attempt(chain, stamp).is_none() => None,
                 Rivalry::Replaces if record.outcome == Outcome::Applied => return Err(self.replaced(chain, stamp)),
                 _ => Some(Objection::Overtaken),
             });
+        }
+        if objection.is_none() && awaited.is_none() && stamp.flags & Stamp::RENEWS != 0 {
+            objection = self.doubt_attempt(chain, stamp, (partition, touches), (known_at(partition), own), now);
         }
         match (objection, awaited) {
             (Some(objection), _) => Err(Obstacle::Objection(objection)),
@@ -249,46 +265,6 @@ impl RecentWrites {
             // The rival is in the same bundle, whose members then run alone.
             None => Obstacle::Objection(Objection::Unfinished),
         }
-    }
-
-    /// Whether the write looks like a speculative attempt with a timestamp of its own, and another attempt was applied a
-    /// while ago. Its caller has had that result, so it could undo what any client has written since.
-    fn is_late_attempt(&self, chain: &Chain, stamp: &Stamp, touches: &[u8], now: Micros) -> bool {
-        let is_idempotent = || {
-            stamp.flags & (Stamp::UNCONDITIONAL | Stamp::HAS_REQUEST_ID) == Stamp::UNCONDITIONAL
-                && Touch::all(touches).all(|touch| !matches!(touch.change, Change::Adjusts | Change::Unknown))
-        };
-        // This only saves the search. The delay below compares two attempts, so a wrong clock does not enter it.
-        if (now - Micros(stamp.sent_at)).0 < ATTEMPT_DELAY_MAX / 2 || !is_idempotent() {
-            return false;
-        }
-        let since = stamp.timestamp.saturating_sub(SPECULATION_MAX);
-        // Only Java, which sends an id, and gocql give each attempt a new timestamp.
-        let may_renew = stamp.sent_by == 0 || stamp.flags & Stamp::SYNCHRONOUS != 0;
-        let own = Touches::of(touches);
-        let recent = self.walk(chain).map(|(_, record)| record).take_while(|record| record.newest >= since);
-        for record in recent.filter(|record| matches!(record.outcome, Outcome::Applied | Outcome::MaybeApplied)) {
-            let lead = stamp.timestamp.saturating_sub(record.timestamp);
-            let delay = (now - record.voted_at).0.saturating_sub(lead.unsigned_abs());
-            // A driver speculates until it has read the reply, which may have been as slow as this request.
-            let in_flight = record.took.0 + if may_renew { delay } else { 0 };
-            let may_be_attempt = (-SPECULATION_MAX..=in_flight.cast_signed()).contains(&lead);
-            if record.digest == stamp.digest && may_be_attempt && delay > ATTEMPT_DELAY_MAX {
-                return true;
-            }
-            // Nor does it after its caller has sent the next write to those cells.
-            if lead > 0 && Touch::all(&record.touches).any(|other| own.overlapping(&other).next().is_some()) {
-                return false;
-            }
-        }
-        false
-    }
-
-    /// Whether the client has lately sent the same statement under another timestamp. Its caller may have that result.
-    fn has_other_attempt(&self, chain: &Chain, stamp: &Stamp) -> bool {
-        let since = stamp.timestamp.saturating_sub(SPECULATION_MAX);
-        let mut recent = self.walk(chain).take_while(|(_, record)| record.newest >= since);
-        recent.any(|(_, record)| record.digest == stamp.digest && record.outcome != Outcome::NoEffect)
     }
 
     fn push(&mut self, (id, member): (TxnId, u8), stamp: &Stamp, partition: u64, touches: &Bytes, now: Micros) {
@@ -359,6 +335,11 @@ impl RecentWrites {
             let evicted = self.unfinished.iter().filter(|(_, numbers)| numbers.start < self.first);
             self.unrecorded.extend(evicted.map(|(id, _)| *id));
             self.unfinished.retain(|_, numbers| numbers.end > self.first);
+        }
+        while let Some(oldest) = self.latest.first_entry()
+            && (oldest.get().start < self.first || Micros(oldest.key().hlc().0) + attempts::SPECULATION_MAX < now)
+        {
+            oldest.remove();
         }
         self.clients.tidy(now);
         invariant!(self.chains.len() <= self.records.len(), "each chain has a record");

@@ -49,7 +49,6 @@ class Remote:
     def __init__(self, stack: ExitStack, driver: str, port: int) -> None:
         command = [*DRIVERS[driver].command, HOSTS[0], str(port), str(SPECULATION_DELAY_MS)]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT)
-        self.renews_timestamps = driver.startswith(("java", "gocql"))
         self.numbers = count()
         self.pending: dict[int, Future[str]] = {}
         self.lock = Lock()

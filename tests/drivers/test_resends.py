@@ -27,8 +27,6 @@ CREDIT = "UPDATE accounts SET balance += 1, log += [?] WHERE id = ?"
 DEBIT = CREDIT.replace("+= 1", "-= 1")
 TRANSFER = f"BEGIN TRANSACTION {DEBIT}; {CREDIT}; COMMIT TRANSACTION"
 SHORT_TIMEOUT_S = 0.5
-# A speculative attempt with a timestamp of its own passes for a new write until it is 100 ms later than the other.
-ATTEMPT_DELAY_S = 0.25
 # Long enough for the third node to send its PreAccepts, and too short for it to refuse requests for lack of peers.
 PAUSE_S = 0.4
 
@@ -77,8 +75,6 @@ class Writes:
         # A request that has failed may take effect after the write of another client, but no other request may.
         if variant % 4 >= 2 and is_first:
             self.handed_over.add(key)
-            if speculate and self.client.renews_timestamps:
-                time.sleep(ATTEMPT_DELAY_S)
             wait_until("the other client writes", lambda: self.other_executes(text))
         else:
             self.insist(text, speculate=speculate)

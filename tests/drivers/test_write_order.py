@@ -104,6 +104,16 @@ class Loads(DriverTest):
     def test_overwrites_with_speculation(self) -> None:
         self.overwrite_own_rows(200, speculate=True)
 
+    def test_equal_overwrites_race_with_those_of_another_client(self) -> None:
+        def overwrite(thread: int, step: int) -> str:
+            if thread:
+                self.reader.execute(inline(SET, step, 300))
+                return ""
+            return self.client.execute(SET, -1, 300)
+
+        self.assert_no_errors(self.in_turn(overwrite, threads=3, steps=100))
+        self.assertIn(value_of(self.reader, 300), (-1, 99))
+
     def test_tables_with_a_view_or_a_unique_index(self) -> None:
         states = "SELECT state FROM accord.view_builds"
         wait_until(

@@ -4,7 +4,7 @@
 //! the coordinator tries again with a higher id. [`crate::recent_writes`] has the argument.
 
 use super::{CommandStore, ReplyTo, Turn};
-use crate::recent_writes::{Obstacle, Outcome, RecentWrites};
+use crate::recent_writes::{IDLE_AFTER, Obstacle, Outcome, RecentWrites};
 use crate::watermarks;
 use protocol::message::{PreAccept, ReplyVerb, Request, Verb};
 use protocol::stamp::{Objection, Stamp, partition_id};
@@ -47,23 +47,33 @@ impl<H: Hooks> CommandStore<H> {
         turn: &mut Turn<'_>,
         reply_to: ReplyTo,
         scope: &Scope,
-        pre_accept: PreAccept,
+        mut pre_accept: PreAccept,
     ) -> Option<PreAccept> {
         let id = reply_to.txn_id;
         if pre_accept.stamps.is_empty() || self.stamps.recent.is_unfinished(id) {
             return Some(pre_accept);
         }
+        if self.hooks.mutant(Mutant::FirstAgeTrusted) {
+            for (_, stamp) in &mut pre_accept.stamps {
+                stamp.sent_after = stamp.sent_at;
+            }
+        }
         let own = self.own_keys(id, scope.keys());
-        let mut partitions: SmallVec<u64, 16> = own.iter().map(partition_id).collect();
-        partitions.sort_unstable();
-        let owns = |partition| partitions.binary_search(&partition).is_ok();
+        let mut partitions: SmallVec<(u64, &Key), 16> = own.iter().map(|key| (partition_id(key), key)).collect();
+        partitions.sort_unstable_by_key(|(partition, _)| *partition);
+        let key_of = |partition| Some(partitions[partitions.binary_search_by_key(&partition, |(id, _)| *id).ok()?].1);
+        let owns = |partition| key_of(partition).is_some();
+        let known_at = |partition| match key_of(partition).and_then(|key| self.keys.get(key)) {
+            Some(cfk) if !self.hooks.mutant(Mutant::OvertakenAttemptAdmitted) => cfk.entries(),
+            _ => &[],
+        };
         self.stamps.recent.evict(turn.now.wall);
         let admitted = if self.may_have_missed_rivals(turn.now, id, &pre_accept.stamps, &own) {
             Err(Obstacle::Objection(Objection::TooOld))
         } else if let Some(rival) = self.unrecorded_write_at(&own) {
             Err(Obstacle::Awaits(rival))
         } else {
-            self.stamps.recent.admit(id, &pre_accept.stamps, owns, turn.now.wall)
+            self.stamps.recent.admit(id, &pre_accept.stamps, owns, known_at, turn.now.wall)
         };
         let objection = match admitted {
             Ok(()) => {
@@ -88,10 +98,15 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Whether one of the writes was sent before the store started, or when other replicas decided on one of the `keys`.
     fn may_have_missed_rivals(&self, now: Now, id: TxnId, stamps: &[(u8, Stamp)], keys: &[Key]) -> bool {
-        let oldest = stamps.iter().map(|(_, stamp)| stamp.sent_at).min().unwrap_or(u64::MAX);
-        let age = now.wall - Micros(oldest);
-        let was_sent_before = |time: Micros| age > now.mono - time;
-        if self.stamps.known_since.is_some_and(was_sent_before) && !self.hooks.mutant(Mutant::RestartKeepsRivals) {
+        let age_by = |sent: fn(&Stamp) -> u64| {
+            now.wall - Micros(stamps.iter().map(|(_, stamp)| sent(stamp)).min().unwrap_or(u64::MAX))
+        };
+        let highest_age = age_by(|stamp| stamp.sent_after);
+        let was_sent_before = |time: Micros| highest_age > now.mono - time;
+        // The journal has kept the reservations of the clients that were not idle, so a likely age suffices for those.
+        let age = age_by(|stamp| stamp.sent_at).max(highest_age - IDLE_AFTER);
+        let precedes_start = self.stamps.known_since.is_some_and(|since| age > now.mono - since);
+        if precedes_start && !self.hooks.mutant(Mutant::RestartKeepsRivals) {
             return true;
         }
         // Only two majorities of the same replicas are sure to meet. During a move, a write still needs the earlier ones.

@@ -9,8 +9,11 @@ use protocol::stamp::Stamp;
 use protocol::{CommandDiff, Key, Micros, Participants, Scope, Size, TableId};
 use rustc_hash::FxHashMap;
 
-/// The most clients that have written within twice the [`RETENTION`]. The store objects to the writes of further ones.
+/// The most clients that have written within [`IDLE_AFTER`]. The store objects to the writes of further ones.
 pub(super) const CLIENTS_MAX: Size = Size::new("clients with recent writes", 1 << 16, 1);
+
+/// A client that has not written for this long is *idle*. The store may remove it, and compaction drops its reservation.
+pub(crate) const IDLE_AFTER: Micros = Micros(2 * RETENTION.0);
 
 /// How far a reservation reaches beyond the timestamp that needs it, in microseconds. A restart takes longer, so it
 /// refuses no new write.
@@ -30,7 +33,7 @@ struct Client {
 
 impl Client {
     fn is_idle(&self, now: Micros) -> bool {
-        self.voted_at.is_some_and(|at| at + RETENTION + RETENTION < now)
+        self.voted_at.is_some_and(|at| at + IDLE_AFTER < now)
     }
 }
 
@@ -71,13 +74,14 @@ impl Clients {
     /// from another clock, as in [`super::is_of_another_clock`].
     pub(super) fn may_have_lost_rival(&self, stamp: &Stamp) -> bool {
         let sent_at = Micros(stamp.sent_at);
-        if sent_at < self.removed_through {
+        let sent_after = Micros(stamp.sent_after);
+        if sent_after < self.removed_through {
             return true;
         }
         let Some(client) = self.all.get(&stamp.client) else { return self.all.len() >= CLIENTS_MAX.get() };
         let lead = Micros(client.lost.abs_diff(stamp.timestamp));
         client.lost >= stamp.timestamp
-            && (sent_at < self.lost_through || lead < RETENTION - (sent_at - self.lost_through))
+            && (sent_after < self.lost_through || lead < RETENTION - (sent_at - self.lost_through))
     }
 
     /// Notes that the record of a write is gone.

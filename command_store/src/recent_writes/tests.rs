@@ -1,6 +1,6 @@
 use super::clients::CLIENTS_MAX;
 use super::*;
-use protocol::stamp::Extent;
+use protocol::stamp::{Change, Extent, Touch};
 use protocol::{Epoch, Hlc, NodeId, TxnShape};
 
 const START: u64 = 1_000_000_000;
@@ -23,7 +23,8 @@ fn touching(change: Change, row: u8) -> Bytes {
 fn write(millis: u64, change: Change, flags: u8) -> Stamp {
     let sent_at = START + millis * 1000;
     let partitions = [(0, touching(change, 0))].into();
-    Stamp { client: 1, timestamp: sent_at.cast_signed(), digest: millis as u32, sent_at, sent_by: 0, flags, partitions }
+    let timestamp = sent_at.cast_signed();
+    Stamp { client: 1, timestamp, digest: millis as u32, sent_at, sent_after: sent_at, sent_by: 0, flags, partitions }
 }
 
 fn overwrite(millis: u64) -> Stamp {
@@ -34,7 +35,7 @@ fn admit(recent: &mut RecentWrites, number: u64, millis: u64, members: &[Stamp])
     let now = Micros(START + millis * 1000);
     recent.evict(now);
     let stamps = Vec::from_iter((0..).zip(members.iter().cloned()));
-    recent.admit(id(number), &stamps, |_| true, now)?;
+    recent.admit(id(number), &stamps, |_| true, |_| &[], now)?;
     recent.clients.reserve(&stamps, now);
     Ok(())
 }
@@ -135,16 +136,52 @@ fn a_write_that_may_have_been_sent_after_the_newer_one_began_is_not_replaced() {
 fn a_speculative_attempt_does_not_run_long_after_another() {
     for (applied, late) in [(0, 50), (50, 0)] {
         let mut recent = RecentWrites::default();
-        let attempt = |millis, change| [Stamp { digest: 7, ..write(millis, change, PLAIN) }];
+        let attempt = |millis, change| [Stamp { digest: 7, ..write(millis, change, PLAIN | Stamp::RENEWS) }];
         assert_eq!(admit(&mut recent, 1, 50, &attempt(applied, Change::Assigns)), Ok(()));
         finish(&mut recent, 1, Outcome::Applied);
         assert_eq!(admit(&mut recent, 2, 210, &attempt(late, Change::Assigns)), REPEATED);
         // These were sent after the first had ended, but perhaps before the driver had read the reply.
         let [renewed] = attempt(70, Change::Assigns);
-        let of_python = Stamp { sent_by: renewed.sent_at, ..renewed.clone() };
+        let of_python = Stamp { flags: PLAIN, ..renewed.clone() };
         assert_eq!(admit(&mut recent, 3, 900, &[renewed]), REPEATED);
         assert_eq!(admit(&mut recent, 4, 900, &[of_python]), Ok(()));
     }
+}
+
+#[test]
+fn an_equal_write_is_doubted_only_if_another_client_has_changed_its_cells_since_it_was_sent() {
+    let attempt =
+        |millis| Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS | Stamp::CONFIRMABLE) };
+    let answer = |other: Stamp, late: Stamp| {
+        let mut recent = RecentWrites::default();
+        assert_eq!(admit(&mut recent, 1, 0, &[attempt(0)]), Ok(()));
+        finish(&mut recent, 1, Outcome::Applied);
+        assert_eq!(admit(&mut recent, START + 20_000, 20, &[other]), Ok(()));
+        finish(&mut recent, START + 20_000, Outcome::Applied);
+        let mut key = cfk::CommandsForKey::default();
+        key.add_transitive(id(START + 20_000));
+        recent.admit(id(2), &[(0, late)], |_| true, |_| key.entries(), Micros(START + 40_000))
+    };
+    let other = || Stamp { client: 2, ..overwrite(20) };
+    assert_eq!(answer(other(), attempt(5)), Err(Obstacle::Objection(Objection::Unconfirmed)));
+    assert_eq!(answer(other(), Stamp { flags: PLAIN | Stamp::RENEWS, ..attempt(5) }), REPEATED);
+    assert_eq!(answer(other(), attempt(21)), Ok(()), "it was sent later");
+    assert_eq!(answer(other(), Stamp { digest: 8, ..attempt(5) }), Ok(()), "it is another write");
+    assert_eq!(answer(other(), Stamp { flags: PLAIN, ..attempt(5) }), Ok(()), "its driver keeps timestamps");
+    assert_eq!(answer(Stamp { digest: 7, ..other() }, attempt(5)), Ok(()), "the other write is equal too");
+    let partitions = [(0, touching(Change::Assigns, 1))].into();
+    assert_eq!(answer(Stamp { partitions, ..other() }, attempt(5)), Ok(()), "the other write changes another row");
+}
+
+#[test]
+fn an_overtaken_attempt_waits_for_the_outcome_of_the_other() {
+    let attempt = |millis| Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS) };
+    let mut recent = RecentWrites::default();
+    assert_eq!(admit(&mut recent, 1, 0, &[attempt(0)]), Ok(()));
+    let mut key = cfk::CommandsForKey::default();
+    key.add_transitive(id(START + 20_000));
+    let answer = recent.admit(id(2), &[(0, attempt(5))], |_| true, |_| key.entries(), Micros(START + 40_000));
+    assert_eq!(answer, Err(Obstacle::Objection(Objection::Unfinished)));
 }
 
 #[test]
@@ -187,7 +224,9 @@ fn a_write_is_too_old_once_a_record_that_is_no_older_has_been_evicted() {
     assert_eq!(admit(&mut recent, 2, 30_000, &[overwrite(10)]), TOO_OLD);
     assert_eq!(admit(&mut recent, 3, 30_000, &[overwrite(0)]), TOO_OLD);
     assert_eq!((recent.records.len(), recent.chains.len(), recent.touch_bytes), (0, 0, 0));
-    let seemingly_sent_at = |millis| [Stamp { sent_at: overwrite(millis).sent_at, ..overwrite(0) }];
+    let seemingly_sent_at = |millis| [Stamp { timestamp: overwrite(0).timestamp, ..overwrite(millis) }];
+    let first_of_connection = Stamp { sent_after: START, ..seemingly_sent_at(30_000)[0].clone() };
+    assert_eq!(admit(&mut recent, 7, 30_000, &[first_of_connection]), TOO_OLD, "the clock may be ahead");
     assert_eq!(admit(&mut recent, 5, 30_000, &seemingly_sent_at(5000)), TOO_OLD, "the age is underestimated");
     assert_eq!(admit(&mut recent, 6, 30_000, &seemingly_sent_at(30_000)), Ok(()), "the clock was set back");
     finish(&mut recent, 6, Outcome::Applied);

@@ -68,7 +68,10 @@ pub(super) struct Forming {
 impl Forming {
     fn takes(&self, arrival: &Arrival, class: BundleClass, members_max: usize) -> bool {
         let fits_beside = |key: &Key, other: &Arrival| {
-            let both_share = class.shares_keys && other.class.is_some_and(|other| other.shares_keys);
+            // A replica takes the stamps of a bundle for all that it writes to their partitions.
+            let are_writes = arrival.kind == TxnKind::Write && other.kind == TxnKind::Write;
+            let hides_write = are_writes && arrival.stamp.is_some() != other.stamp.is_some();
+            let both_share = class.shares_keys && other.class.is_some_and(|other| other.shares_keys) && !hides_write;
             other.keys.iter().all(|known| !bundle::collide(known, key) && (both_share || known != key))
         };
         let fits = |key: &Key| {

@@ -140,6 +140,10 @@ impl Reply {
             }
             // The write counts as executed just before the one that has replaced it.
             Answer::NotApplied { reason: Reason::Objected(Objection::Replaced), .. } => Ok(Outcome::Void.into()),
+            // The driver prepares the statement and sends it again, unless another attempt has answered its caller.
+            Answer::NotApplied { reason: Reason::Objected(Objection::Unconfirmed), .. } => {
+                Err(Error::Unprepared(self.statement.id().to_vec()))
+            }
             Answer::NotApplied { reason, text, txn_id } => {
                 if let Some(txn_id) = txn_id {
                     self.record_path(txn_id, None);

@@ -63,6 +63,10 @@ pub enum Mutant {
     UnfinishedRivalIgnored,
     /// A replica that has restarted votes for a write that was sent before.
     RestartKeepsRivals,
+    /// A replica votes for a speculative attempt that the write of another client has overtaken.
+    OvertakenAttemptAdmitted,
+    /// A replica believes the age of a connection's first write, although the client's clock may be ahead.
+    FirstAgeTrusted,
     /// A stamped write takes the fast path with so few votes that a recovery may find only a minority of them.
     StampedWriteTakesFastQuorum,
     /// A stamped write takes effect before its first voters have accepted the decision.
@@ -301,7 +305,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 146] = [
+    pub const ALL: [Self; 148] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -329,6 +333,8 @@ impl Mutant {
         Self::AppliedRivalIgnored,
         Self::UnfinishedRivalIgnored,
         Self::RestartKeepsRivals,
+        Self::OvertakenAttemptAdmitted,
+        Self::FirstAgeTrusted,
         Self::StampedWriteTakesFastQuorum,
         Self::FirstVotersUnconfirmed,
         Self::SplitIgnoresLinks,

@@ -27,6 +27,8 @@ pub struct Stamp {
     pub digest: u32,
     /// The cluster time in microseconds at which the client sent the write, as its [`DriverClock`] estimates it.
     pub sent_at: u64,
+    /// A cluster time before which the client had not sent the write, whatever its clock shows. At most `sent_at`.
+    pub sent_after: u64,
     /// A cluster time by which the client had sent the write. Zero if its timestamps alone prove the order of its writes.
     pub sent_by: u64,
     /// The constants of this type that apply.
@@ -47,6 +49,10 @@ impl Stamp {
     /// The driver takes a new timestamp for each attempt, and a caller waits for each write. Its equal timestamps are
     /// therefore no repeats, and its writes that are in flight together have no order.
     pub const SYNCHRONOUS: u8 = 8;
+    /// The driver gives each speculative attempt a new timestamp, so an attempt looks like a new, equal write.
+    pub const RENEWS: u8 = 16;
+    /// The driver can be told to send the write again, which it does only if its caller still waits.
+    pub const CONFIRMABLE: u8 = 32;
 
     /// This stamp for a transaction that may change anything in the partitions `keys`.
     pub fn on_whole(&self, keys: &[Key]) -> Self {
@@ -71,6 +77,8 @@ pub enum Objection {
     TooOld,
     /// Another attempt, or another write of the client to the same cells, is unfinished.
     Unfinished,
+    /// This [`Stamp::CONFIRMABLE`] write may be an abandoned attempt, which would undo the write of another client.
+    Unconfirmed,
     /// A newer write of the client has replaced all that this [`Stamp::REPLACEABLE`] one writes.
     Replaced,
     /// A newer write of the client to the same cells has been applied.
@@ -90,6 +98,7 @@ impl fmt::Display for Objection {
                 "an earlier attempt, or another write of this client to the same cells, is still unfinished, so this \
                  attempt was not applied; the earlier one may be"
             }
+            Self::Unconfirmed => "this attempt may be speculative, and was not applied; send the write again",
             Self::Replaced => "a newer write of this client has replaced all that this one writes",
             Self::Overtaken => {
                 "a newer write of this client to the same cells came first, so this attempt was not applied; if the two \

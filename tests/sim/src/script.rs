@@ -229,6 +229,16 @@ impl Script {
         self.world.attempt_scripted(write, NodeId(node))
     }
 
+    /// Sends an attempt of a drafted write to `node`, where it waits for [`Self::read_attempt`].
+    pub fn send_attempt(&mut self, write: usize, node: u32) -> usize {
+        self.world.send_scripted(write, NodeId(node))
+    }
+
+    /// Starts an attempt that has been sent, and returns its number.
+    pub fn read_attempt(&mut self, attempt: usize) -> u32 {
+        self.world.read_scripted(attempt)
+    }
+
     /// Starts an ephemeral read of one key and returns its number.
     pub fn read(&mut self, node: u32, key: u32) -> u32 {
         self.world.begin_ephemeral_read(NodeId(node), key)

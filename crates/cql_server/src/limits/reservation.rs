@@ -27,6 +27,9 @@ use tokio::time::{Instant, timeout_at};
 /// A driver that speculates reports the first response, so the refusal of one attempt must not overtake the other's result.
 const REPEAT_ERROR_DELAY: Duration = Duration::from_secs(1);
 
+/// The same for the request to send a write again. If that comes first, it costs only a further attempt.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(10);
+
 /// The first allowance has at least this much for each partition.
 const KEY_BYTES: usize = 512;
 
@@ -95,9 +98,14 @@ impl Origin {
         let server = Rc::clone(&self.server);
         let body = txn.body.clone();
         self.start(txn, move |answer, txn_trace| {
-            if matches!(answer, Answer::NotApplied { reason: Reason::Objected(Objection::Repeated), .. }) {
+            let delay = match answer {
+                Answer::NotApplied { reason: Reason::Objected(Objection::Repeated), .. } => Some(REPEAT_ERROR_DELAY),
+                Answer::NotApplied { reason: Reason::Objected(Objection::Unconfirmed), .. } => Some(CONFIRMATION_DELAY),
+                _ => None,
+            };
+            if let Some(delay) = delay {
                 return drop(spawn_local(async move {
-                    tokio::time::sleep(REPEAT_ERROR_DELAY).await;
+                    tokio::time::sleep(delay).await;
                     answered(answer, txn_trace);
                 }));
             }

@@ -46,6 +46,8 @@ pub(super) struct Attempt<'s> {
     pub(super) is_schema_current: bool,
     /// Whether no quorum has confirmed that schema.
     is_schema_unconfirmed: bool,
+    /// Whether the request is an EXECUTE, which a driver sends again after Unprepared.
+    pub(super) is_execute: bool,
 }
 
 /// Why an attempt has not started its request.
@@ -83,6 +85,7 @@ impl<'s> Attempt<'s> {
             meter: Meter::start(&session.server),
             is_schema_current: false,
             is_schema_unconfirmed: false,
+            is_execute: false,
             session,
         }
     }
@@ -152,6 +155,7 @@ impl<'s> Attempt<'s> {
             Request::Query { text, parameters } => self.query(stream, text, &parameters, asked)?,
             Request::Prepare { text, keyspace } => self.prepare(stream, text, keyspace, asked)?,
             Request::Execute { id, result_metadata_id, parameters } => {
+                self.is_execute = true;
                 let schema = self.schema();
                 let target = self.target(&schema);
                 let statement = match self.ready_statement(target)? {
@@ -258,6 +262,7 @@ impl<'s> Attempt<'s> {
         reply_options: ReplyOptions,
     ) -> Result<(), Halt> {
         self.authorize(statement)?;
+        self.sample_clock(parameters);
         if let Some(regime) = Regime::of(statement) {
             self.begin_request(reply_options.stream, Some(statement), regime)?;
         }

@@ -18,6 +18,8 @@ pub(super) struct Stamper {
     client: u64,
     has_id: bool,
     is_gocql: bool,
+    /// See [`Stamp::RENEWS`].
+    renews: bool,
     /// Whether the client has ever sent a write before it had the answer to an earlier request.
     is_concurrent: Cell<bool>,
     clock: Cell<DriverClock>,
@@ -35,10 +37,13 @@ impl Stamper {
         };
         // gocql's name is empty in a program that lists no modules in its build information, such as a test.
         let is_gocql = option("DRIVER_NAME").is_some_and(|name| name.is_empty() || name.contains("gocql"));
+        // Version 3 of the Java driver sends no id, and keeps the timestamp.
+        let is_java = id.is_some() && option("DRIVER_NAME").is_some_and(|name| name.contains("Java"));
         Self {
             client,
             has_id: id.is_some(),
             is_gocql,
+            renews: is_java || is_gocql,
             is_concurrent: Cell::new(false),
             clock: Cell::new(DriverClock::new(now)),
         }
@@ -46,6 +51,16 @@ impl Stamper {
 }
 
 impl Attempt<'_> {
+    /// Lets any first request show the client's clock, so that a later write has a certain age.
+    pub(super) fn sample_clock(&self, parameters: &Parameters<'_>) {
+        let (Some(timestamp), Some(stamper)) = (parameters.quorum.timestamp, &self.session.stamper) else { return };
+        let mut clock = stamper.clock.get();
+        if !clock.has_sample() {
+            clock.age(Micros(self.server.backend().clock().now_us()), timestamp);
+            stamper.clock.set(clock);
+        }
+    }
+
     /// The stamp of `bound`, a write to transactional tables. A request without a driver's timestamp has none.
     pub(super) fn stamp(
         &self,
@@ -64,7 +79,8 @@ impl Attempt<'_> {
         let cluster_time = backend.clock().cluster_time();
         let now = Micros(backend.clock().now_us());
         // The cluster time was read first, so a pause in between makes the write seem older.
-        let sent_at = cluster_time - clock.age(now, timestamp);
+        let age = clock.age(now, timestamp);
+        let highest_age = clock.highest_age(now, age);
         let least_age = clock.least_age(now, timestamp);
         stamper.clock.set(clock);
         if !stamper.has_id && self.outbox.in_flight() > 0 {
@@ -80,13 +96,16 @@ impl Attempt<'_> {
             backend.clock().cluster_time() - least_age
         };
         let flags = if has_request_id { Stamp::HAS_REQUEST_ID } else { Stamp::REPLACEABLE }
-            | if stamper.is_gocql { Stamp::SYNCHRONOUS } else { 0 };
+            | if stamper.is_gocql { Stamp::SYNCHRONOUS } else { 0 }
+            | if stamper.renews { Stamp::RENEWS } else { 0 }
+            | if self.is_execute { Stamp::CONFIRMABLE } else { 0 };
         let role = self.outbox.actor().map_or("", |actor| &actor.name);
         let stamp = Stamp {
             client: xxh3_64_with_seed(role.as_bytes(), stamper.client),
             timestamp,
             digest: digest(statement, values),
-            sent_at: sent_at.0,
+            sent_at: (cluster_time - age).0,
+            sent_after: (cluster_time - highest_age).0,
             sent_by: sent_by.0,
             flags,
             partitions: SmallVec::new(),

@@ -9,7 +9,7 @@ const RESENT_WITHIN: i64 = 10_000_000;
 /// Apparent ages that differ by less count as equal.
 const JITTER: u64 = 500_000;
 
-/// Requests that seem equally old for this long come from a slow clock. Delayed ones arrive together, with all ages.
+/// Requests that seem about equally old for this long come from a slow clock. Delayed ones arrive together, with all ages.
 const STEADY_FOR: i64 = 1_000_000;
 
 /// The apparent ages with which a request comes from a right clock.
@@ -31,7 +31,7 @@ pub struct DriverClock {
     is_known: bool,
     /// The node's time minus the client's.
     offset: i64,
-    /// Since when the requests have seemed late, and the offset that would explain it.
+    /// Since when the requests have seemed about equally late, and the least offset that would explain it.
     late: Option<(i64, i64)>,
     /// The number of the current [`PERIOD`].
     period: i64,
@@ -66,10 +66,25 @@ impl DriverClock {
         Micros(if delay <= DELAY_MAX { delay } else { 0 })
     }
 
+    /// Whether a request with a timestamp has arrived.
+    pub fn has_sample(&self) -> bool {
+        self.first_at.is_some()
+    }
+
+    /// The highest age of a request that arrives at `now`, and has the likely `age`.
+    ///
+    /// A clock that is ahead by just the delay of a connection's first requests looks like a right one. Delayed requests
+    /// arrive together, so only a request that came a while earlier rules that out.
+    pub fn highest_age(&self, now: Micros, age: Micros) -> Micros {
+        let now = now.0.cast_signed();
+        let is_proven = self.first_at.is_some_and(|first_at| now - first_at >= STEADY_FOR);
+        if is_proven { age } else { age.max(Micros(now.abs_diff(self.opened_at))) }
+    }
+
     /// The likely age of a request with this `timestamp` that arrives at `now`.
     ///
     /// The first requests cannot tell a wrong clock from a delay, and may have both. Unless one of them seems prompt, they
-    /// get the highest age that the connection allows. A clock that is ahead by just the delay looks like a right one.
+    /// get the highest age that the connection allows.
     pub fn age(&mut self, now: Micros, timestamp: i64) -> Micros {
         let now = now.0.cast_signed();
         let sample = now.saturating_sub(timestamp);
@@ -78,12 +93,13 @@ impl DriverClock {
             self.offset = sample;
         }
         self.late = match self.late {
-            _ if sample.abs_diff(self.offset) < JITTER => None,
-            Some((since, offset)) if sample.abs_diff(offset) < JITTER => {
-                if now - since >= STEADY_FOR {
-                    self.offset = sample;
-                }
-                Some((since, offset))
+            _ if sample == self.offset => None,
+            Some((since, least)) if sample.abs_diff(least) < JITTER && now - since < STEADY_FOR => {
+                Some((since, least.min(sample)))
+            }
+            Some((_, least)) if sample.abs_diff(least) < JITTER => {
+                self.offset = least.min(sample);
+                None
             }
             _ => Some((now, sample)),
         };
@@ -123,6 +139,27 @@ mod tests {
     #[test]
     fn a_clock_that_steps_back_is_followed_after_a_second() {
         assert_eq!(ages([(100, 100), (101, 41), (102, 42), (103, 43)]), [0, 60, 0, 0]);
+    }
+
+    #[test]
+    fn a_clock_that_is_a_little_slow_is_followed_after_a_second() {
+        let mut clock = DriverClock::new(Micros::from_secs(OPENED));
+        let age = |(now, late): (u64, i64)| {
+            let now = Micros::from_secs(OPENED) + Micros::from_millis(now);
+            clock.age(now, now.0.cast_signed() - late * 1000).0 / 1000
+        };
+        assert_eq!([(0, 300), (500, 290), (1000, 320), (1100, 290)].map(age), [300, 290, 30, 0]);
+    }
+
+    #[test]
+    fn the_first_requests_may_be_as_old_as_their_connection() {
+        let mut clock = DriverClock::new(Micros::from_secs(OPENED));
+        let highest = |seconds: u64| {
+            let now = Micros::from_secs(OPENED + seconds);
+            let age = clock.age(now, now.0.cast_signed());
+            clock.highest_age(now, age).0 / 1_000_000
+        };
+        assert_eq!([90, 90, 91].map(highest), [90, 90, 0]);
     }
 
     #[test]

@@ -4,7 +4,8 @@ use super::*;
 use protocol::stamp::{Objection, Stamp};
 
 fn pre_accept(is_contended: bool) -> Message {
-    let stamp = Stamp { client: 5, timestamp: -6, digest: 7, sent_at: 8, sent_by: 10, flags: 9, ..Stamp::default() };
+    let times = Stamp { sent_at: 8, sent_after: 4, sent_by: 10, ..Stamp::default() };
+    let stamp = Stamp { client: 5, timestamp: -6, digest: 7, flags: 9, ..times };
     let stamps = vec![(0, stamp.on_whole(route().keys())), (2, stamp)];
     let verb = Verb::PreAccept(PreAccept { txn: txn(), is_contended, stamps, ..PreAccept::default() });
     Message::Request(Request { txn_id: id(20), scope: Scope::Full(route()), verb })
@@ -12,8 +13,8 @@ fn pre_accept(is_contended: bool) -> Message {
 
 #[test]
 fn stamps_and_objections_keep_their_bytes() {
-    let objections =
-        [Objection::TooOld, Objection::Unfinished, Objection::Replaced, Objection::Overtaken, Objection::Repeated];
+    use Objection::*;
+    let objections = [TooOld, Unfinished, Unconfirmed, Replaced, Overtaken, Repeated];
     let reply = |why| Message::Reply(Reply { txn_id: id(20), ballot: Ballot::ZERO, verb: ReplyVerb::Objection(why) });
     let mut lines = Vec::new();
     // A contended request has no compact form.

@@ -21,6 +21,9 @@ const WATCH_TICKS: u64 = 20;
 /// The client port delays the error for a repeated attempt by this long.
 const REPEAT_ERROR_TICKS: u64 = 1000;
 
+/// The same for its request to send a write again.
+const CONFIRMATION_TICKS: u64 = 10;
+
 /// The errors of the clients' clocks, in milliseconds.
 const CLOCK_ERRORS: [i64; 12] = [0, 0, 0, 0, -30, 30, -700, 700, -5000, 5000, -3_600_000, 86_400_000];
 
@@ -54,6 +57,8 @@ pub(super) enum DriverEvent {
     Resend(usize),
     /// The client port sends the error for a repeated attempt of this write.
     Repeated(usize),
+    /// The client port tells the driver to send this write again.
+    Confirm(usize),
     /// The application stops waiting for this write.
     Timeout(usize),
 }
@@ -186,6 +191,8 @@ impl World<'_> {
                 self.check_objection_is_needed(write, Objection::Repeated);
                 self.end_write(write);
             }
+            DriverEvent::Confirm(write) if self.drivers.writes[write].is_done => {}
+            DriverEvent::Confirm(write) => self.send_write(write),
             DriverEvent::Timeout(write) => self.end_write(write),
         }
     }
@@ -302,12 +309,17 @@ impl World<'_> {
 
         let now = self.nodes[node.0 as usize - 1].now(self.time).wall;
         let Client { driver, connections, .. } = &mut self.drivers.clients[client];
-        let age: Micros = connections.get_mut(&node).expect("the attempt has one").clock.age(now, timestamp);
+        let clock = &mut connections.get_mut(&node).expect("the attempt has one").clock;
+        let age: Micros = clock.age(now, timestamp);
         stamp.sent_at = (now - age).0;
+        stamp.sent_after = (now - clock.highest_age(now, age)).0;
         stamp.sent_by = if matches!(driver, Driver::Node | Driver::Java) { 0 } else { now.0 };
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         stamp.flags = flag(keys.count_ones() == 1, Stamp::REPLACEABLE)
             | flag(*driver == Driver::Gocql, Stamp::SYNCHRONOUS)
+            | flag(!driver.keeps_timestamp(), Stamp::RENEWS)
+            // Every other write is prepared.
+            | flag(write.is_multiple_of(2), Stamp::CONFIRMABLE)
             | flag(is_unconditional, Stamp::UNCONDITIONAL);
 
         let is_blind = change == Change::Assigns && is_unconditional;
@@ -327,6 +339,9 @@ impl World<'_> {
             self.counters.add(&format!("drivers: {objection:?}"), 1);
             if *objection == Objection::Repeated {
                 return self.after(REPEAT_ERROR_TICKS, Event::Driver(DriverEvent::Repeated(write)));
+            }
+            if *objection == Objection::Unconfirmed {
+                return self.after(CONFIRMATION_TICKS, Event::Driver(DriverEvent::Confirm(write)));
             }
             if *objection != Objection::Replaced {
                 self.check_objection_is_needed(write, *objection);
@@ -364,7 +379,17 @@ impl World<'_> {
 
     /// Lets `node` read an attempt of `write` now. Returns its operation.
     pub(crate) fn attempt_scripted(&mut self, write: usize, node: NodeId) -> u32 {
-        let attempt = self.add_attempt(write, node);
+        let attempt = self.send_scripted(write, node);
+        self.read_scripted(attempt)
+    }
+
+    /// Sends an attempt of `write` to `node`, which does not read it yet. Returns the attempt.
+    pub(crate) fn send_scripted(&mut self, write: usize, node: NodeId) -> usize {
+        self.add_attempt(write, node)
+    }
+
+    /// Lets its node read an attempt now. Returns its operation.
+    pub(crate) fn read_scripted(&mut self, attempt: usize) -> u32 {
         let number = self.read_attempt(attempt);
         self.events += 1;
         number

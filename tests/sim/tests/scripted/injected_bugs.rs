@@ -8,7 +8,9 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 78] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 80] = [
+    (speculative_attempt_does_not_undo_the_write_of_another_client, Mutant::OvertakenAttemptAdmitted),
+    (fast_clock_hides_no_delay_of_a_first_request, Mutant::FirstAgeTrusted),
     (answered_write_with_first_voters_survives_the_loss_of_any_minority, Mutant::FirstVotersUnconfirmed),
     (recovery_does_not_revive_an_attempt_that_a_minority_has_voted_for, Mutant::StampedWriteTakesFastQuorum),
     (attempt_from_a_frozen_node_does_not_undo_a_newer_write, Mutant::AppliedRivalIgnored),

@@ -5,7 +5,7 @@ use crate::scripted::kit::*;
 use protocol::stamp::Change::{Adjusts, Assigns};
 use protocol::stamp::Objection;
 use protocol::{ClientOutcome, NotApplied, Status};
-use sim::Driver::{Node, Python};
+use sim::Driver::{Gocql, Java, Node, Python};
 use sim::{Layout, Script, Setting};
 
 /// Waits for the answer to `op`. Returns `None` if it is applied.
@@ -41,6 +41,70 @@ pub(crate) fn attempt_from_a_frozen_node_does_not_undo_a_newer_write() {
         assert_eq!(send(&mut script, first, 3), Some(objection));
         script.finish();
     }
+}
+
+/// The driver speculates after a tick. Its second attempt arrives after the answer to the first, and after the write of
+/// another client, if there is one. Only the first of the two writes is prepared.
+#[test]
+pub(crate) fn speculative_attempt_does_not_undo_the_write_of_another_client() {
+    for (driver, is_overtaken) in [(Java, true), (Gocql, true), (Java, false)] {
+        let mut script = Script::new(setting());
+        for refusal in [Objection::Unconfirmed, Objection::Repeated] {
+            let write = script.draft(driver, 0b1, Assigns);
+            let first = script.attempt(write, 1);
+            script.run_for(1);
+            let second = script.send_attempt(write, 2);
+            assert_eq!(objection_to(&mut script, first), None);
+            if is_overtaken {
+                let other = script.begin(3, 0, 0b1);
+                assert_eq!(objection_to(&mut script, other), None);
+            }
+            script.run_for(15);
+            let second = script.read_attempt(second);
+            assert_eq!(objection_to(&mut script, second), is_overtaken.then_some(refusal));
+        }
+        script.finish();
+    }
+}
+
+/// The other client's write has no stamp, and begins together with the attempt, or with a stamped write to another key.
+#[test]
+fn bundle_hides_no_write_from_a_speculative_attempt() {
+    for is_with_attempt in [false, true] {
+        let mut script = Script::new(Setting { has_bundles: true, ..setting() });
+        let write = script.draft(Java, 0b1, Assigns);
+        let first = script.attempt(write, 1);
+        script.run_for(1);
+        let second = script.send_attempt(write, 2);
+        assert_eq!(objection_to(&mut script, first), None);
+        let other = script.begin(2, 0, 0b1);
+        if !is_with_attempt {
+            let elsewhere = script.draft(Java, 0b10, Assigns);
+            script.attempt(elsewhere, 2);
+            assert_eq!(objection_to(&mut script, other), None);
+            assert_eq!(script.counters().get("Bundle"), 1);
+        }
+        let second = script.read_attempt(second);
+        assert_eq!(objection_to(&mut script, second), Some(Objection::Unconfirmed));
+        script.finish();
+    }
+}
+
+/// The connection's first request waits for 30 s, which is just what the client's clock is ahead. The replicas have evicted
+/// the newer write meanwhile.
+#[test]
+pub(crate) fn fast_clock_hides_no_delay_of_a_first_request() {
+    let mut script = Script::new(quiet());
+    script.add_client(Python, 30_000);
+    let older = script.draft(Python, 0b1, Assigns);
+    script.run_for(1);
+    let newer = script.draft(Python, 0b1, Assigns);
+    assert_eq!(send(&mut script, newer, 1), None);
+    script.run_for(30_000);
+    assert_eq!(send(&mut script, older, 3), Some(Objection::TooOld));
+    let next = script.draft(Python, 0b1, Assigns);
+    assert_eq!(send(&mut script, next, 3), None);
+    script.finish();
 }
 
 /// Node 3 is killed at each tick of the first attempt, and the driver resends at once or much later.

@@ -3,7 +3,7 @@
 //! ```text
 //! request  body | flags u8 | coordinator's deps | readers, from version 4 | [list of (member u8 | stamp)]
 //! flags    1 = the coordinator has voted, 2 = it has stamps, which needs cluster version 7
-//! stamp    client u64 | timestamp i64 | digest u32 | sent at u64 | sent by u64 | flags u8 | list of (partition u64 | touches)
+//! stamp    client u64 | timestamp i64 | digest u32 | sent at, after, by u64 | flags u8 | list of (partition u64 | touches)
 //! ```
 
 use super::{Decoder, Field, Writer, terse};
@@ -38,7 +38,7 @@ impl Field for PreAccept {
             coordinator_deps: Field::take(from)?,
             readers: terse::take_added(from)?,
             is_contended: false,
-            stamps: if flags & HAS_STAMPS != 0 { from.few::<_, 0>(39)?.into_vec() } else { Vec::new() },
+            stamps: if flags & HAS_STAMPS != 0 { from.few::<_, 0>(47)?.into_vec() } else { Vec::new() },
         })
     }
 }
@@ -49,6 +49,7 @@ impl Field for Stamp {
         self.timestamp.put(to)?;
         self.digest.put(to)?;
         self.sent_at.put(to)?;
+        self.sent_after.put(to)?;
         self.sent_by.put(to)?;
         self.flags.put(to)?;
         to.list(&self.partitions)
@@ -60,6 +61,7 @@ impl Field for Stamp {
             timestamp: Field::take(from)?,
             digest: Field::take(from)?,
             sent_at: Field::take(from)?,
+            sent_after: Field::take(from)?,
             sent_by: Field::take(from)?,
             flags: Field::take(from)?,
             partitions: from.few(9)?,

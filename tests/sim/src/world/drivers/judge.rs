@@ -57,7 +57,7 @@ impl Arrived<'_> {
             Objection::Replaced => {
                 self.lag_behind(other).is_some() && overwrites(self.write) && overwrites(other.write)
             }
-            Objection::TooOld | Objection::Unfinished => true,
+            Objection::TooOld | Objection::Unfinished | Objection::Unconfirmed => true,
         }
     }
 }
@@ -105,7 +105,7 @@ impl World<'_> {
             let Some(ClientOutcome::NotApplied(NotApplied::Objected(objection))) = self.answers.get(&own.number) else {
                 continue;
             };
-            let needs_reason = *objection > Objection::Unfinished && own.write.keys & !self.options.keys == 0;
+            let needs_reason = *objection > Objection::Unconfirmed && own.write.keys & !self.options.keys == 0;
             let shared = lists.iter().filter(|(list, _)| own.write.keys >> list & 1 == 1);
             if needs_reason && !shared.flat_map(|(_, all)| all).any(|other| own.is_explained(*objection, *other)) {
                 return Err(format!(
