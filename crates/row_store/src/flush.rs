@@ -106,6 +106,11 @@ impl<'a> Flush<'a> {
         self.merged_count as f64 / self.entry_count.max(1) as f64
     }
 
+    /// The budget that a [`crate::Sweeper`] will need for the tombstones and expiring values that have been merged.
+    pub fn purge_cost(&self) -> usize {
+        self.update.purge_cost
+    }
+
     /// Merges the next entries of one partition.
     fn merge_batch(&mut self, key: &'a Key, deltas: &'a Deltas) -> Result<Vec<Change>, Error> {
         let format = self.update.format;

@@ -12,6 +12,11 @@ use std::collections::{BTreeMap, VecDeque};
 /// The least that one entry counts against a step's budget, in bytes.
 const ENTRY_COST: usize = 128;
 
+/// What the purge of an entry with this value counts against a step's budget, with its due key.
+pub(crate) fn cost_of_entry(value: &[u8]) -> usize {
+    2 * ENTRY_COST + value.len()
+}
+
 /// Removes deleted and expired data from the tree. It keeps only cursors, so a restart loses nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Sweeper {
@@ -73,6 +78,18 @@ impl Sweeper {
         summary: Summary,
         budget: usize,
     ) -> Result<Option<Vec<Change>>, Error> {
+        self.step_reporting(format, snapshot, summary, budget, &mut |_| {})
+    }
+
+    /// Like [`Self::step`]. Calls `report` after each due key with the budget that it has used so far.
+    pub fn step_reporting(
+        &mut self,
+        format: &dyn RowFormat,
+        snapshot: &dyn Snapshot,
+        summary: Summary,
+        budget: usize,
+        report: &mut dyn FnMut(usize),
+    ) -> Result<Option<Vec<Change>>, Error> {
         self.follow(&summary);
         let start = self.resume.clone().unwrap_or_else(|| key::due(Hlc(0), &[]));
         let span = Span { start, end: Some(first_due_after(summary.highest_horizon())) };
@@ -89,7 +106,9 @@ impl Sweeper {
             if self.resume.replace(due.clone()).as_ref() != Some(&due) {
                 self.header = None;
             }
-            if !self.sweep(&mut batch, &due)? {
+            let is_done = self.sweep(&mut batch, &due)?;
+            report(budget - batch.budget);
+            if !is_done {
                 break;
             }
             self.resume = Some(key::successor(&due));

@@ -20,12 +20,14 @@ pub(crate) struct Update<'a> {
     pub(crate) summary: Summary,
     /// The due keys to add.
     due: BTreeSet<Bytes>,
+    /// The budget that the sweeper will need for the replaced entries that have got one.
+    pub(crate) purge_cost: usize,
     pub(crate) indexes: IndexChanges,
 }
 
 impl<'a> Update<'a> {
     pub(crate) fn new(format: &'a dyn RowFormat, snapshot: &'a dyn Snapshot, summary: Summary) -> Self {
-        Self { format, snapshot, summary, due: BTreeSet::new(), indexes: IndexChanges::default() }
+        Self { format, snapshot, summary, due: BTreeSet::new(), purge_cost: 0, indexes: IndexChanges::default() }
     }
 
     /// Accounts for a changed entry, and schedules its purge unless that of the old value comes first. `purged` is the
@@ -35,7 +37,11 @@ impl<'a> Update<'a> {
         self.account(table, key, old, new)?;
         let Some(due) = new.and_then(|new| self.format.purge_due(table, name, new, purged)) else { return Ok(()) };
         let scheduled = old.and_then(|old| self.format.purge_due(table, name, old, Hlc(0)));
-        if scheduled.is_some_and(|scheduled| scheduled <= due) { Ok(()) } else { self.schedule(table, key, due) }
+        if scheduled.is_some_and(|scheduled| scheduled <= due) {
+            return Ok(());
+        }
+        self.purge_cost += crate::sweep::cost_of_entry(new.unwrap_or_default());
+        self.schedule(table, key, due)
     }
 
     /// Updates the table's size and indexes for a changed entry.

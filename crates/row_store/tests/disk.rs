@@ -1,5 +1,6 @@
 //! The row store on real files.
 
+mod expiry;
 mod merges;
 
 use crate::toy::{NEVER, Toy, at, delete, delete_range, key, name, put, query, select};

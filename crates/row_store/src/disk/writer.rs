@@ -1,5 +1,8 @@
 //! The thread that changes entries: it flushes checkpoints, marks dropped tables, runs the sweeper and builds indexes.
 //! With one such thread, nothing changes an entry between its read and its write.
+//!
+//! The sweeper runs between checkpoints. If they leave it too little time, each begins with its share of the purging. Writes
+//! keep pace with a checkpoint, so they then slow down to the rate at which their data can be removed again.
 
 use super::levels::RUNS_URGENT;
 use super::pace::{PAUSE, Pace, REPORT_STRIDE, STRIDE};
@@ -21,6 +24,9 @@ const IDLE: Duration = Duration::from_secs(1);
 
 /// Bytes that one step of the sweeper or of an index build handles.
 const SWEEP_BYTES: usize = 8 << 20;
+
+/// While the sweeper is behind, a checkpoint purges this many times what the previous one has left for it to purge.
+const CATCH_UP_FACTOR: usize = 2;
 
 /// Bytes of changes that one step removes. It is more than a write buffer of the default size adds.
 const TRIM_BYTES: usize = 64 << 20;
@@ -57,6 +63,8 @@ pub(crate) struct Writer {
     erasure: Option<Erasure>,
     trimming: Option<Trimming>,
     sweeper: Sweeper,
+    /// The budget that the sweeper gets before the next flush, unless it runs out of work first.
+    owed: usize,
     is_gone: Option<IsGone>,
     wanted: Vec<WantedIndex>,
     /// See [`crate::RowSizes::deleted_by`].
@@ -70,6 +78,7 @@ impl Writer {
             erasure: None,
             trimming: None,
             sweeper: Sweeper::default(),
+            owed: 0,
             is_gone: None,
             wanted: Vec::new(),
             deleted_rows: BTreeSet::new(),
@@ -88,14 +97,17 @@ impl Writer {
             match request {
                 Ok(WriterRequest::Erase(erasure)) => self.erasure = erasure,
                 Ok(WriterRequest::Checkpoint(checkpoint, pace, done)) => {
+                    let first = self.catch_up(&checkpoint, &pace);
                     self.sweeper.on_flush(&*self.shared.format, &checkpoint);
                     // A pause would also hold up the other work of this thread.
-                    let mut may_pause = !has_work && self.shared.tree.new_runs() < RUNS_BACKGROUND;
-                    done(self.checkpoint(&checkpoint, |progress, is_pause_due| {
+                    let mut may_pause = !has_work && first == 0.0 && self.shared.tree.new_runs() < RUNS_BACKGROUND;
+                    let flushed = self.checkpoint(&checkpoint, |merged, is_pause_due| {
+                        let progress = first + (1.0 - first) * merged;
                         while progress > pace(progress) && is_pause_due && may_pause {
                             may_pause = self.pause(inbox, &mut next);
                         }
-                    }));
+                    });
+                    done(flushed.map(|purge_cost| self.owed = CATCH_UP_FACTOR * purge_cost));
                     if let Some(sizes) = self.shared.tree.sizes.get() {
                         self.deleted_rows.extend(sizes.deleted_by(&checkpoint));
                     }
@@ -119,8 +131,53 @@ impl Writer {
         }
     }
 
+    /// Gives the sweeper what it is owed, as the first part of a checkpoint. Returns the progress of that checkpoint.
+    fn catch_up(&mut self, checkpoint: &Checkpoint, pace: &Pace) -> f64 {
+        let owed = std::mem::take(&mut self.owed);
+        let share = CATCH_UP_FACTOR as f64 / (CATCH_UP_FACTOR + 1) as f64;
+        let progress_at = |used: usize| share * used as f64 / owed.max(1) as f64;
+        let mut used = 0;
+        // The flush still needs a run and disk space.
+        let size = checkpoint.buffers.iter().map(|buffer| buffer.disk_size()).sum::<u64>() + SWEEP_BYTES as u64;
+        let may_sweep = |shared: &Shared| {
+            !shared.tree.is_stopping() && shared.tree.new_runs() < RUNS_STARVED && shared.has_space(size)
+        };
+        while used < owed && may_sweep(&self.shared) {
+            self.shared.tree.slow_merges(false);
+            self.shared.wake_compactor();
+            self.wait_for_merges();
+            let before = used;
+            let swept = self.sweep(SWEEP_BYTES.min(owed - used), &mut |of_step| {
+                used = before + of_step;
+                pace(progress_at(used));
+            });
+            match swept {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => {
+                    self.sweeper = Sweeper::default();
+                    self.shared.note_failure(&error);
+                    break;
+                }
+            }
+        }
+        progress_at(used)
+    }
+
+    /// Performs one step of the sweeper. Returns false if nothing is due.
+    fn sweep(&mut self, budget: usize, report: &mut dyn FnMut(usize)) -> Result<bool, Error> {
+        let Shared { tree, format, .. } = &*self.shared;
+        let Version { tables, summary, .. } = tree.current();
+        let summary = tree.with_term_limit(&summary);
+        let Some(changes) = self.sweeper.step_reporting(&**format, &*tables, summary, budget, report)? else {
+            return Ok(false);
+        };
+        tree.write(changes.into_iter().map(Ok), None).map(|()| true)
+    }
+
     /// Flushes the buffers, then writes the marker. Calls `report` at intervals with its progress, and whether it may pause.
-    fn checkpoint(&self, checkpoint: &Checkpoint, mut report: impl FnMut(f64, bool)) -> Result<(), Error> {
+    /// Returns the [`Flush::purge_cost`].
+    fn checkpoint(&self, checkpoint: &Checkpoint, mut report: impl FnMut(f64, bool)) -> Result<usize, Error> {
         let Shared { tree, format, options, disk, .. } = &*self.shared;
         tree.slow_merges(false);
         self.wait_for_merges();
@@ -146,7 +203,8 @@ impl Writer {
         // The marker allows the deletion of journal segments, so it follows the durable tables. After a crash between
         // the two, the tables only cover more than the marker says.
         let written = options.marker().write(&**disk, BytePosition(checkpoint.position)).map_err(Error::from);
-        written.inspect_err(|error| self.shared.note_failure(error))
+        written.inspect_err(|error| self.shared.note_failure(error))?;
+        Ok(flush.purge_cost())
     }
 
     /// Keeps the checkpoints from outrunning the merges, if those are running.
@@ -178,7 +236,8 @@ impl Writer {
 
     /// Performs one step of background work. Returns false if there was none.
     fn maintain(&mut self, follows_checkpoint: bool) -> Result<bool, Error> {
-        let Shared { tree, format, .. } = &*self.shared;
+        let shared = Arc::clone(&self.shared);
+        let Shared { tree, format, .. } = &*shared;
         let Version { tables, summary, .. } = tree.current();
         let mut summary = Summary::clone(&summary);
         if tree.is_stopping() {
@@ -228,11 +287,14 @@ impl Writer {
         self.wanted.retain(|(id, ..)| {
             !summary.indexes.contains_key(id) && !self.is_gone.as_ref().is_some_and(|is_gone| is_gone(*id))
         });
-        let changes = match self.sweeper.step(&**format, &*tables, tree.with_term_limit(&summary), SWEEP_BYTES)? {
-            None if tree.new_runs() >= RUNS_BACKGROUND => None,
-            None => build_indexes(&**format, &*tables, tree.with_term_limit(&summary), &self.wanted, SWEEP_BYTES)?,
-            swept => swept,
-        };
+        if self.sweep(SWEEP_BYTES, &mut |_| {})? {
+            self.owed = self.owed.saturating_sub(SWEEP_BYTES);
+            return Ok(true);
+        }
+        if tree.new_runs() >= RUNS_BACKGROUND {
+            return Ok(false);
+        }
+        let changes = build_indexes(&**format, &*tables, tree.with_term_limit(&summary), &self.wanted, SWEEP_BYTES)?;
         let Some(changes) = changes else { return Ok(false) };
         tree.write(changes.into_iter().map(Ok), None).map(|()| true)
     }
