@@ -62,6 +62,16 @@ pub(crate) fn token_prefix(mut base: Vec<u8>, routing: RoutingKey) -> Vec<u8> {
     base
 }
 
+/// The start of an entry's key up to its token. Few partitions share one.
+#[cfg(feature = "disk")]
+pub(crate) type TokenPrefix = [u8; PREFIX_BYTES + 9];
+
+/// `None` if `key` is not that of an entry.
+#[cfg(feature = "disk")]
+pub(crate) fn token_prefix_of(key: &[u8]) -> Option<&TokenPrefix> {
+    key.first_chunk().filter(|prefix: &&TokenPrefix| prefix[0] == ENTRY)
+}
+
 /// The bytes that precede the name in the keys of a partition's entries. They are also the key of its header.
 pub(crate) fn partition_prefix(key: &Key) -> Vec<u8> {
     partition_under(table_prefix(key.table), key)

@@ -256,7 +256,7 @@ fn add_rows(list: &mut List, snapshot: &Snapshot) {
     list.gauge("accordd_row_stored_bytes", files.live.bytes, "size of the checkpointed rows before compression");
     list.gauge("accordd_row_file_bytes", files.file_bytes, "size of the row files");
     list.gauge("accordd_row_files", files.files as u64, "row files");
-    list.gauge("accordd_row_index_bytes", files.index_bytes, "memory of the row files' top-level indexes");
+    list.gauge("accordd_row_index_bytes", files.index_bytes, "memory of the row files' top-level indexes and filters");
     list.counter(
         "accordd_row_scrubbed_bytes_total",
         files.scrubbed_bytes,

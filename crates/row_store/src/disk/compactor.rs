@@ -1,8 +1,9 @@
-//! The thread that merges table files, deletes those of dropped tables, and runs the scrub.
+//! The thread that merges table files, deletes those of dropped tables, builds their filters and runs the scrub.
 //!
 //! A small tree sheds its garbage in one merge. A large one does so [file by file](super::reclaim), between other merges.
 
 use super::levels::{RUNS, merge_levels};
+use super::partition_filter;
 use super::reclaim::Reclaimer;
 use super::scrub::Scrub;
 use super::store::Shared;
@@ -36,6 +37,9 @@ const SMALL_TREE_TABLES: u64 = 64;
 
 /// A leveled merge usually takes at most this many files.
 const MERGE_FILES: u64 = 12;
+
+/// The filters of partitions get as much memory as the cache of blocks divided by this.
+const FILTER_SHARE: u64 = 2;
 
 impl Version {
     /// An upper estimate of the files' size in bytes after a full merge.
@@ -102,6 +106,9 @@ impl Compactor {
                 self.shared.is_merging_runs.store(false, Ordering::Relaxed);
             }
             let merged = merged.and_then(|has_merged| Ok(self.reclaim(has_merged)? || has_merged));
+            let filter_bytes = (self.shared.options.block_cache_bytes / FILTER_SHARE) as usize;
+            let merged = merged
+                .and_then(|has_work| Ok(partition_filter::build_next(&self.shared.tree, filter_bytes)? || has_work));
             let scrubbed = self.scrub.step(&self.shared.tree);
             if let Ok(bytes) = scrubbed {
                 self.shared.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);

@@ -2,6 +2,7 @@
 //!
 //! To start, check the directory with [`Tables::read`], which changes nothing, then call [`RowStore::open`].
 
+mod blocks;
 mod code_cache;
 pub(crate) mod compactor;
 mod cursor;
@@ -10,6 +11,7 @@ mod long_key;
 mod manifest;
 mod merge_filter;
 mod pace;
+mod partition_filter;
 mod pieces;
 mod quarantine;
 mod read_ahead;

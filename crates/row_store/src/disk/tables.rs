@@ -1,13 +1,15 @@
-//! A fixed set of table files, read with lsm-tree's own iterators.
+//! A fixed set of table files.
 //!
 //! It serves as a snapshot, because lsm-tree deletes a replaced file only when its last handle is dropped, and reads
 //! need none of the tree's locks. It also gives read-only access to a directory, which lsm-tree lacks: opening a tree
 //! creates and deletes files.
 
+use super::blocks::Blocks;
 use super::code_cache::CodeCache;
 use super::cursor::RunCursor;
 use super::long_key::{may_be_unordered, restore, shorten, sort_groups, widen};
 use super::manifest::{live_tables, unreadable, verify_sections, verify_table};
+use super::partition_filter::PartitionFilter;
 use super::pieces;
 use crate::snapshot::visit_all;
 use crate::{Cursor, Error, Scan, Snapshot, VectorCodes, key};
@@ -17,6 +19,7 @@ use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, SeqNo, Slice, Table};
 use protocol::{Bytes, Span, TableId, VectorQuery, paranoid};
+use rustc_hash::FxHashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -54,21 +57,45 @@ pub struct Tables {
     pub(crate) new_runs: usize,
     /// Present if the tree is open.
     pub(super) codes: Option<Arc<CodeCache>>,
+    /// By the id of the file. Empty unless the tree is open.
+    filters: FxHashMap<u64, Arc<PartitionFilter>>,
+    blocks: Blocks,
     checkpoint: u64,
 }
 
 impl Tables {
-    pub(crate) fn new(dir: &Path, runs: Vec<Vec<Table>>, checkpoint: u64) -> Self {
+    pub(crate) fn new(dir: &Path, runs: Vec<Vec<Table>>, blocks: Blocks, checkpoint: u64) -> Self {
         let is_before = |one: &Table, next: &Table| one.metadata.key_range.max() <= next.metadata.key_range.min();
         paranoid!(runs.iter().all(|run| run.is_sorted_by(is_before)), "the tables of a run are in key order");
-        Self { dir: dir.to_path_buf(), runs, new_runs: 0, codes: None, checkpoint }
+        Self {
+            dir: dir.to_path_buf(),
+            runs,
+            new_runs: 0,
+            codes: None,
+            filters: FxHashMap::default(),
+            blocks,
+            checkpoint,
+        }
+    }
+
+    /// Another version of the same open tree. Its files keep their filters.
+    pub(super) fn successor(&self, runs: Vec<Vec<Table>>, checkpoint: u64) -> Self {
+        let filter_of = |file: &Table| (file.id(), self.filters.get(&file.id()).cloned().unwrap_or_default());
+        let filters = runs.iter().flatten().map(filter_of).collect();
+        Self { filters, ..Self::new(&self.dir, runs, self.blocks.clone(), checkpoint) }
+    }
+
+    /// The files that can have a filter, the newest first.
+    pub(super) fn filters(&self) -> impl Iterator<Item = (&Table, &PartitionFilter)> {
+        self.iter().filter_map(|file| Some((file, &**self.filters.get(&file.id())?)))
     }
 
     /// Opens a directory that no process is writing to, without changing it. A missing directory is empty. The metadata
     /// of every table is verified.
     pub fn read(dir: &Path, verify: Verify) -> Result<Self, Error> {
         let cache = Arc::new(Cache::with_capacity_bytes(CACHE_BYTES));
-        let files = Some(Arc::new(DescriptorTable::new(OPEN_FILES_MAX)));
+        let files = Arc::new(DescriptorTable::new(OPEN_FILES_MAX));
+        let tree_id = 0;
         let mut budget = match verify {
             _ if dir.join(SUSPECT).exists() => u64::MAX,
             Verify::Metadata => 0,
@@ -84,7 +111,6 @@ impl Tables {
             }
             verify_sections(&entry.path, size)?;
             let checksum = Checksum::from_raw(entry.checksum);
-            let tree_id = 0;
             let pin = false;
             let table = Table::recover(
                 entry.path.clone(),
@@ -92,7 +118,7 @@ impl Tables {
                 entry.global_seqno,
                 tree_id,
                 cache.clone(),
-                files.clone(),
+                Some(files.clone()),
                 pin,
                 pin,
             );
@@ -102,7 +128,7 @@ impl Tables {
                 _ => runs.push(vec![table]),
             }
         }
-        Ok(Self::new(dir, runs, 0))
+        Ok(Self::new(dir, runs, Blocks::new(tree_id, files), 0))
     }
 
     /// The journal position of the last checkpoint, or zero if there is none.
@@ -123,10 +149,11 @@ impl Tables {
         self.iter().map(|table| table.metadata.file_size).max().unwrap_or(0)
     }
 
-    /// The bytes of the indexes that lsm-tree keeps in memory, outside the block cache.
+    /// The bytes of the indexes and filters that stay in memory, outside the block cache.
     pub(crate) fn index_bytes(&self) -> u64 {
         let filter_index = |table: &Table| table.regions.filter_tli.map_or(0, |block| u64::from(block.size()));
-        self.iter().map(|table| table.pinned_block_index_size() as u64 + filter_index(table)).sum()
+        let indexes: u64 = self.iter().map(|table| table.pinned_block_index_size() as u64 + filter_index(table)).sum();
+        indexes + self.filters().map(|(_, filter)| filter.memory() as u64).sum::<u64>()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Table> {
@@ -171,7 +198,11 @@ impl Tables {
     pub(super) fn stored(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let short = shorten(key);
         let key = short.as_ref().map_or(key, |(short, _)| short);
-        newest(self.runs.iter().map(|run| look_up(run, key)))
+        let may_have = |run: &&Vec<Table>| {
+            let filter = reaching(run, key).first().and_then(|file| self.filters.get(&file.id()));
+            filter.zip(key::token_prefix_of(key)).is_none_or(|(filter, token)| filter.may_have(token))
+        };
+        newest(self.runs.iter().filter(may_have).map(|run| look_up(run, key)))
     }
 
     /// Like [`Self::stored`], for ascending keys.
@@ -187,7 +218,13 @@ impl Tables {
     fn files_in(&self, span: &Span) -> impl Iterator<Item = &[Table]> {
         let is_below_end = |table: &Table| span.end.as_ref().is_none_or(|end| **table.metadata.key_range.min() < **end);
         let runs = self.runs.iter().map(|run| reaching(run, &span.start));
-        runs.map(move |tables| &tables[..tables.partition_point(is_below_end)]).filter(|tables| !tables.is_empty())
+        let last = span.end.as_deref().and_then(key::token_prefix_of);
+        let token = key::token_prefix_of(&span.start).filter(|first| last == Some(first));
+        let may_have = move |file: &Table| {
+            token.is_none_or(|token| self.filters.get(&file.id()).is_none_or(|filter| filter.probe(token)))
+        };
+        let within = runs.map(move |tables| &tables[..tables.partition_point(is_below_end)]);
+        within.filter(move |tables| tables.iter().any(may_have))
     }
 
     /// The entries of each run that has stored keys of `span`.
@@ -201,27 +238,6 @@ impl Tables {
             tables.iter().flat_map(move |table| table.range(bounds.clone()))
         };
         self.files_in(span).map(entries_of).collect()
-    }
-
-    /// Performs [`Snapshot::visit`] with the `newest` entries of `span`.
-    fn visit_newest(
-        &self,
-        span: &Span,
-        newest: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), Error> {
-        for entry in newest {
-            let entry = entry.map_err(Error::tree(&self.dir))?;
-            let stored = &entry.key.user_key[..];
-            if may_be_unordered(stored) || pieces::is_head(&entry.value) {
-                let start = widen(&Span { start: Bytes::copy_of(stored), end: None }).start;
-                return visit_all(self.scan(&Span { start, end: span.end.clone() }, false), visit);
-            }
-            if !entry.is_tombstone() && !visit(stored, &entry.value) {
-                break;
-            }
-        }
-        Ok(())
     }
 
     /// Whether a file has a key with `prefix`, even a deleted one.
@@ -270,11 +286,18 @@ impl Snapshot for Tables {
         if span.is_empty() || widen(span) != *span {
             return visit_all(self.scan(span, false), visit);
         }
-        let mut runs = self.runs_in(span);
-        if runs.len() == 1 {
-            return self.visit_newest(span, MvccStream::new(runs.remove(0)), visit);
-        }
-        self.visit_newest(span, MvccStream::new(Merger::new(runs)), visit)
+        // The first key that only a scan can read.
+        let mut unusual = None;
+        self.blocks.visit_newest(self.files_in(span), span, |stored, value| {
+            if may_be_unordered(stored) || value.is_some_and(pieces::is_head) {
+                unusual = Some(Bytes::copy_of(stored));
+                return false;
+            }
+            value.is_none_or(|value| visit(stored, value))
+        })?;
+        let Some(start) = unusual else { return Ok(()) };
+        let start = widen(&Span { start, end: None }).start;
+        visit_all(self.scan(&Span { start, end: span.end.clone() }, false), visit)
     }
 
     fn vector_codes(

@@ -61,9 +61,20 @@ pub(crate) fn wait_until(condition: impl Fn() -> bool) {
 /// The bytes that `work` reads from files.
 #[cfg(target_os = "linux")]
 pub(crate) fn bytes_read(work: impl FnOnce()) -> u64 {
+    growth_of("rchar: ", work)
+}
+
+/// The number of calls with which `work` reads from files.
+#[cfg(target_os = "linux")]
+pub(crate) fn reads_of(work: impl FnOnce()) -> u64 {
+    growth_of("syscr: ", work)
+}
+
+#[cfg(target_os = "linux")]
+fn growth_of(counter: &str, work: impl FnOnce()) -> u64 {
     let total = || -> u64 {
         let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
-        counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+        counters.lines().find_map(|line| line.strip_prefix(counter)).unwrap().parse().unwrap()
     };
     let before = total();
     work();

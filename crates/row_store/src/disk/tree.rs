@@ -1,5 +1,6 @@
 //! The writable LSM tree. Sorted changes go straight into new tables, which a new version of the tree adds atomically.
 
+use super::blocks::Blocks;
 use super::code_cache::CodeCache;
 use super::levels::{BLOCK_BYTES, LEVEL_FILES};
 use super::long_key::{shorten, sort_groups};
@@ -82,10 +83,11 @@ impl Tree {
         let _ = fs::remove_file(dir.join(SUSPECT));
         let seqno = SequenceNumberCounter::default();
         let control = Arc::new(MergeControl::default());
+        let descriptors = Arc::new(DescriptorTable::new(OPEN_FILES_MAX));
         // Partitioned and unpinned, the indexes and Bloom filters take most of their memory from the block cache.
         let lsm = Config::new(dir, seqno.clone(), SequenceNumberCounter::default())
             .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)))
-            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(OPEN_FILES_MAX))))
+            .use_descriptor_table(Some(Arc::clone(&descriptors)))
             .data_block_size_policy(BlockSizePolicy::new(BLOCK_BYTES))
             .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
             .index_block_partitioning_policy(PinningPolicy::all(true))
@@ -97,7 +99,7 @@ impl Tree {
             .map_err(Error::tree(dir))?;
         seqno.set(lsm.get_highest_seqno().map_or(0, |last| last + 1));
         let current = Mutex::new(Version {
-            tables: Arc::new(Tables::new(dir, Vec::new(), 0)),
+            tables: Arc::new(Tables::new(dir, Vec::new(), Blocks::new(lsm.id(), descriptors), 0)),
             summary: Arc::default(),
             has_pieces: false,
         });
@@ -143,7 +145,7 @@ impl Tree {
     pub(crate) fn latest_tables(&self, checkpoint: u64) -> Tables {
         let version = self.lsm.current_version();
         let runs = version.iter_levels().flat_map(|level| level.iter()).map(|run| run.to_vec()).collect();
-        let mut tables = Tables::new(&self.dir, runs, checkpoint);
+        let mut tables = self.current().tables.successor(runs, checkpoint);
         tables.new_runs = version.l0().run_count();
         tables.codes = Some(Arc::clone(&self.codes));
         tables
