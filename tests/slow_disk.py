@@ -21,15 +21,17 @@ class SlowDisk:
         file.touch()
         self.delay()
 
-    def delay(self, sync_s: float = 0, read_s: float = 0, hung_worker: int = 0) -> None:
+    def delay(self, sync_s: float = 0, read_s: float = 0, hung_worker: int = 0, miss_s: float = 0) -> None:
         """Sets the delays, also for the calls that are waiting. Without arguments, it heals the process.
 
-        `hung_worker` is the number of a worker after the first.
+        `hung_worker` is the number of a worker after the first. `miss_s` delays only the reads that miss the page
+        cache, and also limits those to 125 MB/s.
         """
         # Truncating the file would crash a process that has mapped it.
         with self.file.open("r+b") as file:
-            file.write(struct.pack("4q", round(sync_s * 1e6), round(read_s * 1e6), 0, hung_worker))
+            sync_us, read_us, miss_us = (round(seconds * 1e6) for seconds in (sync_s, read_s, miss_s))
+            file.write(struct.pack("6q", sync_us, read_us, 0, hung_worker, miss_us, 0))
 
     def delayed_calls(self) -> int:
         """The calls that were delayed since the last `delay`."""
-        return int(struct.unpack("4q", self.file.read_bytes())[2])
+        return int(struct.unpack("6q", self.file.read_bytes())[2])
