@@ -53,22 +53,32 @@ impl RecentWrites {
             return false;
         }
         let own = Touches::of(touches);
-        let has_executed = |record: &&Record| matches!(record.outcome, Outcome::Applied | Outcome::MaybeApplied);
-        for record in self.near(chain, stamp).filter(has_executed) {
+        let is_late = |record: &Record| {
             let lead = stamp.timestamp.saturating_sub(record.timestamp);
             let delay = (now - record.voted_at).0.saturating_sub(lead.unsigned_abs());
             // A driver speculates until it has read the reply, which may have been as slow as this request.
             let in_flight = record.took.0 + if stamp.flags & Stamp::RENEWS != 0 { delay } else { 0 };
-            let may_be_attempt = (-SPECULATION_MAX.0.cast_signed()..=in_flight.cast_signed()).contains(&lead);
-            if record.digest == stamp.digest && may_be_attempt && delay > ATTEMPT_DELAY_MAX {
-                return true;
-            }
-            // Nor does it after its caller has sent the next write to those cells.
-            if lead > 0 && record.overlaps(&own) {
-                return false;
-            }
-        }
-        false
+            (-SPECULATION_MAX.0.cast_signed()..=in_flight.cast_signed()).contains(&lead) && delay > ATTEMPT_DELAY_MAX
+        };
+        self.last_equal(chain, stamp, &own).filter(|record| record.outcome != Outcome::Unfinished).any(is_late)
+    }
+
+    /// The writes that equal `stamp` and may have taken effect, back to the client's previous write to the same cells. A
+    /// driver sends no further attempt once its caller has gone on to the next write.
+    fn last_equal<'r>(
+        &'r self,
+        chain: &Chain,
+        stamp: &Stamp,
+        touches: &Touches<'r>,
+    ) -> impl Iterator<Item = &'r Record> {
+        let mut is_past = false;
+        let through_previous = move |record: &&'r Record| {
+            let is_previous =
+                record.outcome != Outcome::Unfinished && record.timestamp < stamp.timestamp && record.overlaps(touches);
+            !std::mem::replace(&mut is_past, is_previous)
+        };
+        let effective = self.near(chain, stamp).filter(|record| record.outcome != Outcome::NoEffect);
+        effective.take_while(through_previous).filter(|record| record.digest == stamp.digest)
     }
 
     /// The last write with which the client has sent the same statement under another timestamp. Its caller may have that
@@ -108,7 +118,11 @@ impl RecentWrites {
             match records.peek() {
                 // A bundle's writes to one partition all have stamps, or none has.
                 Some(_) => records.any(would_be_undone),
-                None => entry.id.kind() == TxnKind::Write && entry.status != EntryStatus::Invalidated,
+                // The attempts to which the store has objected have no records either.
+                None => {
+                    entry.id.kind() == TxnKind::Write
+                        && !matches!(entry.status, EntryStatus::NotAccepted | EntryStatus::Invalidated)
+                }
             }
         };
         let later = &known[known.partition_point(|entry| entry.id.hlc().0 < sent_at.0)..];
@@ -116,12 +130,14 @@ impl RecentWrites {
         if !is_overtaken {
             return None;
         }
-        let objection_by = |other: &Record| match other.outcome {
-            _ if is_confirmable => Objection::Unconfirmed,
+        // An error needs better evidence than a repetition does, which also covers the writes of other threads in between.
+        if is_confirmable {
+            return self.other_attempt(chain, stamp).map(|_| Objection::Unconfirmed);
+        }
+        self.last_equal(chain, stamp, &touches).next().map(|other| match other.outcome {
             // Its coordinator may have answered already. This write's coordinator tries again.
             Outcome::Unfinished => Objection::Unfinished,
             _ => Objection::Repeated,
-        };
-        self.other_attempt(chain, stamp).map(objection_by)
+        })
     }
 }

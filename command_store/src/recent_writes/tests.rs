@@ -174,6 +174,19 @@ fn an_equal_write_is_doubted_only_if_another_client_has_changed_its_cells_since_
 }
 
 #[test]
+fn a_write_that_comes_again_after_another_of_its_client_is_no_attempt() {
+    let equal = |millis| Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS) };
+    let mut recent = RecentWrites::default();
+    for (number, write) in [(1, equal(0)), (2, overwrite(2))] {
+        assert_eq!(admit(&mut recent, number, 2, &[write]), Ok(()));
+        finish(&mut recent, number, Outcome::Applied);
+    }
+    let mut key = cfk::CommandsForKey::default();
+    key.add_transitive(id(START + 20_000));
+    assert_eq!(recent.admit(id(3), &[(0, equal(5))], |_| true, |_| key.entries(), Micros(START + 40_000)), Ok(()));
+}
+
+#[test]
 fn an_overtaken_attempt_waits_for_the_outcome_of_the_other() {
     let attempt = |millis| Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS) };
     let mut recent = RecentWrites::default();
