@@ -62,6 +62,12 @@ pub(super) async fn run(capture: &Capture, archive: Archive) {
     }
 }
 
+/// While the latest time cannot be restored, a full backup does not wait for frozen nodes. Every second attempt does,
+/// because the backup may need a node that is only slow.
+fn patience(is_urgent: bool, earlier_attempts: u32) -> Patience {
+    if is_urgent && earlier_attempts.is_multiple_of(2) { Patience::Short } else { Patience::Usual }
+}
+
 impl Fulls<'_> {
     async fn list(&mut self) -> Result<(), Error> {
         let Capture { env, options, state, problems, .. } = self.capture;
@@ -96,7 +102,8 @@ impl Fulls<'_> {
             problems.clear(Task::Full);
             return Ok(());
         }
-        let nodes = session::connect(self.capture, Patience::Usual).await?;
+        let is_urgent = due != Due::ByAge || state.borrow().restorable().is_none();
+        let nodes = session::connect(self.capture, patience(is_urgent, self.failures + self.partials)).await?;
         let has_failed = self.has_failed_copy;
         let tolerance =
             Tolerance { hindered: state.borrow().hindered.clone(), has_failed, spares_hardened: has_failed };
@@ -170,5 +177,17 @@ impl Fulls<'_> {
         }
         let now = state.stored_until().unwrap_or(state.files.ledger.restarted_at);
         folder_at(now.max(Hlc(last.0 + 1)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_urgent_full_backup_skips_frozen_nodes_and_still_reaches_slow_ones() {
+        let skips = |is_urgent| [0, 1, 2].map(|attempts| patience(is_urgent, attempts) == Patience::Short);
+        assert_eq!(skips(true), [true, false, true]);
+        assert_eq!(skips(false), [false; 3]);
     }
 }
