@@ -40,7 +40,8 @@ impl<H: Hooks> CommandStore<H> {
     /// period. The periods are in order.
     fn open_entries(&mut self, shard: usize, limits: (Hlc, Epoch)) -> impl Iterator<Item = (Hlc, Key, &Entry)> {
         let Self { ledger, keys, watermarks, config, .. } = self;
-        let (keys, watermarks) = (&*keys, &*watermarks);
+        let keys = &*keys;
+        let watermarks = &*watermarks;
         let length = config.period;
         let open_at = move |key: &Key, start: Hlc, epoch: Epoch| {
             let is_open = |entry: &&Entry| {
