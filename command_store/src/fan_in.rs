@@ -207,6 +207,7 @@ fn merge_votes(a: PreAcceptOk, b: PreAcceptOk) -> PreAcceptOk {
         deps: a.deps.union(&b.deps),
         deps_applied: a.deps_applied && b.deps_applied,
         early_read: a.early_read.zip(b.early_read).map(|(a, b)| a.join(b)),
+        doubts: a.doubts.join(b.doubts),
     }
 }
 
@@ -404,7 +405,7 @@ mod tests {
             soft_reject,
             deps,
             deps_applied,
-            early_read: None,
+            ..PreAcceptOk::default()
         }
     }
 

@@ -23,7 +23,7 @@ mod tests;
 use crate::cfk;
 use clients::Clients;
 pub(crate) use clients::IDLE_AFTER;
-use protocol::stamp::{Objection, Stamp, Touches};
+use protocol::stamp::{Doubts, Objection, Stamp, Touches};
 use protocol::{Bytes, Micros, Size, TxnId, invariant};
 use rivalry::{Rivalry, Written};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -71,6 +71,7 @@ struct Record {
     /// Its position in its bundle.
     member: u8,
     outcome: Outcome,
+    doubts: Doubts,
 }
 
 impl Record {
@@ -132,11 +133,9 @@ impl RecentWrites {
         let start = self.end();
         for (member, stamp) in stamps {
             for (partition, touches) in stamp.partitions.iter().filter(|(partition, _)| owns(*partition)) {
-                if let Err(obstacle) = self.judge(stamp, (*partition, touches), &known_at, start, now) {
-                    self.take_back(start);
-                    return Err(obstacle);
-                }
-                self.push((id, *member), stamp, *partition, touches, now);
+                let judged = self.judge(stamp, (*partition, touches), &known_at, start, now);
+                let doubts = judged.inspect_err(|_| self.take_back(start))?;
+                self.push((id, *member), stamp, (*partition, touches), doubts, now);
             }
         }
         if self.end() > start {
@@ -197,11 +196,30 @@ impl RecentWrites {
         known_at: impl Fn(u64) -> &'k [cfk::Entry],
         own: u64,
         now: Micros,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<Doubts, Obstacle> {
         if self.clients.may_have_lost_rival(stamp) {
             return Err(Obstacle::Objection(Objection::TooOld));
         }
-        let Some(chain) = self.chains.get(&(stamp.client, partition)) else { return Ok(()) };
+        let chain = self.chains.get(&(stamp.client, partition));
+        if let Some(chain) = chain {
+            self.check_rivals(chain, stamp, touches, own, now)?;
+        }
+        if stamp.flags & Stamp::RENEWS == 0 {
+            return Ok(Doubts::default());
+        }
+        self.doubt_attempt(chain, stamp, (partition, touches), (known_at(partition), own), now)
+            .map_err(Obstacle::Objection)
+    }
+
+    /// Compares a write with the other writes of its client to the partition.
+    fn check_rivals(
+        &self,
+        chain: &Chain,
+        stamp: &Stamp,
+        touches: &[u8],
+        own: u64,
+        now: Micros,
+    ) -> Result<(), Obstacle> {
         if self.is_late_attempt(chain, stamp, touches, now) {
             return Err(Obstacle::Objection(Objection::Repeated));
         }
@@ -239,9 +257,6 @@ impl RecentWrites {
                 _ => Some(Objection::Overtaken),
             });
         }
-        if objection.is_none() && awaited.is_none() && stamp.flags & Stamp::RENEWS != 0 {
-            objection = self.doubt_attempt(chain, stamp, (partition, touches), (known_at(partition), own), now);
-        }
         match (objection, awaited) {
             (Some(objection), _) => Err(Obstacle::Objection(objection)),
             (None, Some(number)) => Err(self.awaiting(number)),
@@ -267,7 +282,14 @@ impl RecentWrites {
         }
     }
 
-    fn push(&mut self, (id, member): (TxnId, u8), stamp: &Stamp, partition: u64, touches: &Bytes, now: Micros) {
+    fn push(
+        &mut self,
+        (id, member): (TxnId, u8),
+        stamp: &Stamp,
+        (partition, touches): (u64, &Bytes),
+        doubts: Doubts,
+        now: Micros,
+    ) {
         let number = self.end();
         let chain = self.chains.entry((stamp.client, partition)).or_insert(Chain { last: number, unfinished: 0 });
         let previous = std::mem::replace(&mut chain.last, number);
@@ -289,6 +311,7 @@ impl RecentWrites {
             flags: stamp.flags,
             member,
             outcome: Outcome::Unfinished,
+            doubts,
         });
     }
 

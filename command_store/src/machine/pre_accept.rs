@@ -2,6 +2,7 @@
 
 use super::{CommandStore, ReplyTo, Turn};
 use protocol::message::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk, ReplyVerb};
+use protocol::stamp::Doubts;
 use protocol::{
     Ballot, Command, CommandDiff, Deps, DepsKnown, Effect, FastPathKind, Hlc, Hooks, Key, Mutant, Note, Scope, Status,
     Timestamp, TxnId, invariant, paranoid,
@@ -50,7 +51,7 @@ impl<H: Hooks> CommandStore<H> {
             if command.status() > Status::PreAccepted {
                 return self.answer(turn, reply_to, nack, true);
             }
-            return self.vote_again(turn, reply_to, command, &scope);
+            return self.vote_again(turn, reply_to, command, &scope, &pre_accept);
         }
         if command.status() != Status::NotDefined && !overwrites {
             let diff = self.late_definition(turn, id, &scope, command, pre_accept);
@@ -73,7 +74,9 @@ impl<H: Hooks> CommandStore<H> {
         // A lagging replica does not know yet what the transaction would wait for. It gets here only if a quorum needs it,
         // and its soft reject alone would not stop the transaction in a shard of five.
         let must_reject = self.lacks_memory_for(&own) && self.lag.will_reach(id, turn.now.mono);
-        let mut vote = self.vote(turn, id, scope, &own, !must_reject && self.permits_fast_path(id, &own));
+        let doubts = self.doubts(id, &pre_accept);
+        let permit_fast = !must_reject && !doubts.is_overtaken && self.permits_fast_path(id, &own);
+        let mut vote = self.vote(turn, id, scope, &own, permit_fast);
         vote.rejected |= must_reject;
         let is_fast = vote.witnessed_at == id.as_timestamp();
         invariant!(!(is_fast && vote.rejected), "the vote for {id} both rejects it and supports its fast path");
@@ -103,7 +106,7 @@ impl<H: Hooks> CommandStore<H> {
             ..CommandDiff::default()
         };
         self.update(turn, id, scope, diff);
-        let mut reply = self.vote_reply(turn, &own, vote, deps, backlog);
+        let mut reply = PreAcceptOk { doubts, ..self.vote_reply(turn, &own, vote, deps, backlog) };
         if !pre_accept.readers.is_empty() {
             reply.early_read = Some(self.read_early(turn, reply_to, &own, &pre_accept.readers, &reply));
         }
@@ -118,7 +121,14 @@ impl<H: Hooks> CommandStore<H> {
     }
 
     /// Repeats the stored vote, including its `rejected` flag, with freshly computed deps.
-    fn vote_again(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, command: &Command, scope: &Scope) {
+    fn vote_again(
+        &self,
+        turn: &mut Turn<'_>,
+        reply_to: ReplyTo,
+        command: &Command,
+        scope: &Scope,
+        pre_accept: &PreAccept,
+    ) {
         let id = reply_to.txn_id;
         let own = self.own_keys(id, scope.keys());
         let (deps, backlog) = self.conflicts(id, &own, id.as_timestamp());
@@ -126,7 +136,8 @@ impl<H: Hooks> CommandStore<H> {
             witnessed_at: command.execute_at().unwrap_or(id.as_timestamp()),
             rejected: command.rejected() && !self.hooks.mutant(Mutant::RejectedLostOnReack),
         };
-        let reply = self.vote_reply(turn, &own, vote, deps, backlog);
+        let doubts = self.doubts(id, pre_accept);
+        let reply = PreAcceptOk { doubts, ..self.vote_reply(turn, &own, vote, deps, backlog) };
         self.answer(turn, reply_to, ReplyVerb::PreAcceptOk(reply), true);
     }
 
@@ -212,6 +223,7 @@ impl<H: Hooks> CommandStore<H> {
             deps: if vote.rejected { Deps::NONE } else { deps },
             deps_applied: backlog.is_none(),
             early_read: None,
+            doubts: Doubts::default(),
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{CommandStore, ReplyTo, Turn};
 use crate::recent_writes::{IDLE_AFTER, Obstacle, Outcome, RecentWrites};
 use crate::watermarks;
 use protocol::message::{PreAccept, ReplyVerb, Request, Verb};
-use protocol::stamp::{Objection, Stamp, partition_id};
+use protocol::stamp::{Doubts, Objection, Stamp, partition_id};
 use protocol::{
     Blob, Hooks, Key, Micros, Mutant, Now, Placement, Replicas, Scope, Status, Topology, TxnId, TxnKind, bundle,
 };
@@ -94,6 +94,16 @@ impl<H: Hooks> CommandStore<H> {
         };
         self.answer(turn, reply_to, ReplyVerb::Objection(objection), false);
         None
+    }
+
+    /// The doubts that go with the vote on `pre_accept`, whose stamps the store has admitted.
+    pub(super) fn doubts(&self, id: TxnId, pre_accept: &PreAccept) -> Doubts {
+        if pre_accept.stamps.iter().all(|(_, stamp)| stamp.flags & Stamp::RENEWS == 0) {
+            return Doubts::default();
+        }
+        let mut doubts = self.stamps.recent.doubts(id);
+        doubts.is_overtaken &= !self.hooks.mutant(Mutant::OvertakenAttemptVotedFast);
+        doubts
     }
 
     /// Whether one of the writes was sent before the store started, or when other replicas decided on one of the `keys`.

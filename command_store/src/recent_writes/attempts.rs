@@ -8,13 +8,20 @@
 //!   has overtaken therefore gets no vote. If it is prepared, its driver is told to send it again. A driver that has the
 //!   answer ignores that, so a new write succeeds and an abandoned attempt ends.
 //!
-//! The first rule needs only a replica that has voted for both attempts, and there always is one. The second needs that
-//! replica to know the other client's write too, and relies on the cluster time.
+//! The first rule needs only a replica that has voted for both attempts, and there always is one. The second relies on the
+//! cluster time. No single replica need know both other writes, so each tells its [`Doubts`] with its vote:
+//!
+//! - A write that executes at its id has a majority of votes for that id, and no such vote follows the other client's write.
+//!   One of those replicas votes on that write later, and so orders it after the attempt.
+//! - If no voter knows the other attempt, one has seen this write first. The other attempt is then answered only once this
+//!   one is decided, and the other client's write begins after that.
+//! - Otherwise a late vote could move the attempt behind a write that no voter has seen, so the coordinator tries again. It
+//!   does so only once, unless a voter has seen such a write, because a write to a busy partition may never get its id.
 
 use super::{Chain, Outcome, RecentWrites, Record};
 use crate::cfk::{Entry, EntryStatus};
-use protocol::stamp::{Change, Objection, Stamp, Touch, Touches};
-use protocol::{Micros, TxnKind};
+use protocol::stamp::{Change, Doubts, Objection, Stamp, Touch, Touches};
+use protocol::{Micros, TxnId, TxnKind};
 use std::ops::Range;
 
 /// How much earlier than the write itself another attempt of it can have been sent, as far as a store looks.
@@ -25,6 +32,10 @@ const ATTEMPT_DELAY_MAX: u64 = 100_000;
 
 /// A younger write that cannot be confirmed runs although it seems overtaken. Its age is within the errors of the clocks.
 const UNCONFIRMED_AGE_MAX: Micros = Micros::from_millis(10);
+
+/// A client with more writes to a partition within [`SPECULATION_MAX`] raises no [`Doubts::may_be_attempt`]. They conflict
+/// all the time, so each would begin again.
+const BUSY_ABOVE: usize = 32;
 
 /// Whether a driver may speculate on the write, and a further attempt would run again.
 fn is_idempotent(stamp: &Stamp, touches: &[u8]) -> bool {
@@ -87,20 +98,32 @@ impl RecentWrites {
         self.near(chain, stamp).find(|record| record.digest == stamp.digest && record.outcome != Outcome::NoEffect)
     }
 
-    /// The objection to a write that equals an earlier one, if another client's write has overtaken it. The store knows
-    /// the transactions `known` at its partition. The records from the number `own` on are of earlier members of its bundle.
+    /// Whether an equal write may have been in flight with this one.
+    fn may_be_attempt(&self, chain: &Chain, stamp: &Stamp) -> bool {
+        let effective = || self.near(chain, stamp).filter(|record| record.outcome != Outcome::NoEffect);
+        let was_in_flight = |record: &Record| {
+            record.outcome == Outcome::Unfinished
+                || stamp.timestamp <= record.timestamp.saturating_add_unsigned(record.took.0 + ATTEMPT_DELAY_MAX)
+        };
+        effective().nth(BUSY_ABOVE).is_none()
+            && effective().any(|record| record.digest == stamp.digest && was_in_flight(record))
+    }
+
+    /// Objects to a write that equals an earlier one, if another client's write has overtaken it. The store knows the
+    /// transactions `known` at its partition. The records from the number `own` on are of earlier members of its bundle.
     pub(super) fn doubt_attempt(
         &self,
-        chain: &Chain,
+        chain: Option<&Chain>,
         stamp: &Stamp,
         (partition, touches): (u64, &[u8]),
         (known, own): (&[Entry], u64),
         now: Micros,
-    ) -> Option<Objection> {
+    ) -> Result<Doubts, Objection> {
         let sent_at = Micros(stamp.sent_at);
         let is_confirmable = stamp.flags & Stamp::CONFIRMABLE != 0;
-        if !(is_confirmable || now - sent_at > UNCONFIRMED_AGE_MAX) || !is_idempotent(stamp, touches) {
-            return None;
+        let is_checked = is_confirmable || now - sent_at > UNCONFIRMED_AGE_MAX;
+        if !is_checked || !is_idempotent(stamp, touches) {
+            return Ok(Doubts::default());
         }
         let touches = Touches::of(touches);
         let at_partition = |numbers: Range<u64>| {
@@ -127,17 +150,32 @@ impl RecentWrites {
         };
         let later = &known[known.partition_point(|entry| entry.id.hlc().0 < sent_at.0)..];
         let is_overtaken = later.iter().any(has_overtaken) || at_partition(own..self.end()).any(would_be_undone);
+        let doubts = Doubts { is_overtaken, may_be_attempt: false };
+        let Some(chain) = chain else { return Ok(doubts) };
         if !is_overtaken {
-            return None;
+            return Ok(Doubts { may_be_attempt: self.may_be_attempt(chain, stamp), ..doubts });
         }
         // An error needs better evidence than a repetition does, which also covers the writes of other threads in between.
-        if is_confirmable {
-            return self.other_attempt(chain, stamp).map(|_| Objection::Unconfirmed);
-        }
-        self.last_equal(chain, stamp, &touches).next().map(|other| match other.outcome {
+        let other = if is_confirmable {
+            self.other_attempt(chain, stamp)
+        } else {
+            self.last_equal(chain, stamp, &touches).next()
+        };
+        match other {
+            None => Ok(doubts),
+            Some(_) if is_confirmable => Err(Objection::Unconfirmed),
             // Its coordinator may have answered already. This write's coordinator tries again.
-            Outcome::Unfinished => Objection::Unfinished,
-            _ => Objection::Repeated,
-        })
+            Some(Record { outcome: Outcome::Unfinished, .. }) => Err(Objection::Unfinished),
+            Some(_) => Err(Objection::Repeated),
+        }
+    }
+
+    /// The doubts about the writes of the unfinished transaction `id`. All apply if its records may be lost.
+    pub(crate) fn doubts(&self, id: TxnId) -> Doubts {
+        if self.unrecorded.contains(&id) {
+            return Doubts { is_overtaken: true, may_be_attempt: true };
+        }
+        let numbers = self.unfinished.get(&id).cloned().unwrap_or_default();
+        numbers.filter_map(|number| self.record(number)).fold(Doubts::default(), |all, record| all.join(record.doubts))
     }
 }

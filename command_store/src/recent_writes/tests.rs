@@ -174,6 +174,23 @@ fn an_equal_write_is_doubted_only_if_another_client_has_changed_its_cells_since_
 }
 
 #[test]
+fn an_equal_write_raises_a_doubt_only_soon_after_the_other_and_from_a_client_that_is_not_busy() {
+    let may_be_attempt = |earlier: u64, millis| {
+        let equal =
+            |millis| Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS | Stamp::CONFIRMABLE) };
+        let mut recent = RecentWrites::default();
+        for number in 0..earlier {
+            assert_eq!(admit(&mut recent, number, number, &[equal(number)]), Ok(()));
+            finish(&mut recent, number, Outcome::Applied);
+        }
+        assert_eq!(admit(&mut recent, 99, millis, &[equal(millis)]), Ok(()));
+        recent.doubts(id(99)).may_be_attempt
+    };
+    let cases = [(0, 50), (1, 110), (1, 111), (32, 50), (33, 50)];
+    assert_eq!(cases.map(|(earlier, millis)| may_be_attempt(earlier, millis)), [false, true, false, true, false]);
+}
+
+#[test]
 fn a_write_that_comes_again_after_another_of_its_client_is_no_attempt() {
     let equal = |millis| Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS) };
     let mut recent = RecentWrites::default();

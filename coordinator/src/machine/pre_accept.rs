@@ -13,7 +13,7 @@ use super::{Env, Transition, first_voters};
 use crate::machine::execute::{Decision, Executing};
 use crate::tracker::{FastPathTracker, Reached};
 use protocol::message::{AcceptKind, PreAccept, PreAcceptOk, ReplyVerb, StableKind, Verb};
-use protocol::stamp::{Objection, Stamp};
+use protocol::stamp::{Doubts, Objection, Stamp};
 use protocol::{
     Deps, FastPathKind, Hooks, Micros, Mutant, NodeId, NodeSet, NotApplied, Note, Path, Shed, Timestamp, invariant,
     paranoid,
@@ -233,8 +233,26 @@ impl PreAccepting {
             Reached::Fast if !self.first_voters.is_empty() => self.confirm_fast(subject, env),
             Reached::Fast => self.go_fast(subject, env),
             Reached::Medium if subject.txn_id.shape().medium_path => self.go_medium(subject, env),
-            _ => self.go_slow(subject, env),
+            _ => match self.objection_to_slow_path(subject) {
+                Some(objection) if !env.hooks.mutant(Mutant::DoubtedAttemptExecutesLater) => {
+                    self.objection = Some(objection);
+                    self.abort(subject, env)
+                }
+                _ => self.go_slow(subject, env),
+            },
         }
+    }
+
+    /// Why a write that may be an abandoned attempt must not execute after its id. See [`Doubts`].
+    fn objection_to_slow_path(&self, subject: &Subject) -> Option<Objection> {
+        let doubts = self.oks.iter().fold(Doubts::default(), |all, (_, ok)| all.join(ok.doubts));
+        if !doubts.may_be_attempt || self.oks.iter().all(|(_, ok)| ok.witnessed_at == subject.txn_id.as_timestamp()) {
+            return None;
+        }
+        if doubts.is_overtaken && self.stamps.iter().all(|(_, stamp)| stamp.flags & Stamp::CONFIRMABLE != 0) {
+            return Some(Objection::Unconfirmed);
+        }
+        (doubts.is_overtaken || !subject.is_retry).then_some(Objection::Unfinished)
     }
 
     /// Whether a replica knows a rival of the write. The silent replicas may then hold the request for that rival, which may

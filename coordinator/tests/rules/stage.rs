@@ -397,7 +397,7 @@ impl Stage {
             soft_reject: None,
             deps,
             deps_applied: false,
-            early_read: None,
+            ..PreAcceptOk::default()
         };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
@@ -411,7 +411,7 @@ impl Stage {
             soft_reject: None,
             deps,
             deps_applied: true,
-            early_read: None,
+            ..PreAcceptOk::default()
         };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
@@ -426,7 +426,7 @@ impl Stage {
             soft_reject,
             deps: Deps::NONE,
             deps_applied: false,
-            early_read: None,
+            ..PreAcceptOk::default()
         };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }
@@ -439,7 +439,7 @@ impl Stage {
             soft_reject: None,
             deps: Deps::NONE,
             deps_applied: false,
-            early_read: None,
+            ..PreAcceptOk::default()
         };
         self.reply(from, ReplyVerb::PreAcceptOk(ok))
     }

@@ -65,6 +65,10 @@ pub enum Mutant {
     RestartKeepsRivals,
     /// A replica votes for a speculative attempt that the write of another client has overtaken.
     OvertakenAttemptAdmitted,
+    /// A replica that knows no other attempt votes for the id of an overtaken one.
+    OvertakenAttemptVotedFast,
+    /// A coordinator takes the slow path although a voter knows another attempt.
+    DoubtedAttemptExecutesLater,
     /// A replica believes the age of a connection's first write, although the client's clock may be ahead.
     FirstAgeTrusted,
     /// A stamped write takes the fast path with so few votes that a recovery may find only a minority of them.
@@ -305,7 +309,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 148] = [
+    pub const ALL: [Self; 150] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -334,6 +338,8 @@ impl Mutant {
         Self::UnfinishedRivalIgnored,
         Self::RestartKeepsRivals,
         Self::OvertakenAttemptAdmitted,
+        Self::OvertakenAttemptVotedFast,
+        Self::DoubtedAttemptExecutesLater,
         Self::FirstAgeTrusted,
         Self::StampedWriteTakesFastQuorum,
         Self::FirstVotersUnconfirmed,

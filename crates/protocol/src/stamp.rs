@@ -70,6 +70,27 @@ pub fn partition_id(key: &Key) -> u64 {
     key.routing.token.0.cast_unsigned() ^ u64::from(key.table.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
+/// A replica's reasons to suspect an abandoned speculative attempt. It objects if it has both, and otherwise tells them
+/// with its vote. `command_store/src/recent_writes/attempts.rs` has the argument.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Doubts {
+    /// Another client's write to the same cells began after this one was sent. The vote is then not for the id.
+    pub is_overtaken: bool,
+    /// An equal write of the client may have been in flight with this one.
+    pub may_be_attempt: bool,
+}
+
+impl Doubts {
+    /// The doubts of two replicas or writes together.
+    #[must_use]
+    pub fn join(self, other: Self) -> Self {
+        Self {
+            is_overtaken: self.is_overtaken || other.is_overtaken,
+            may_be_attempt: self.may_be_attempt || other.may_be_attempt,
+        }
+    }
+}
+
 /// Why a replica casts no vote for a stamped write. If replicas disagree, the greatest objection counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Objection {

@@ -193,7 +193,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
             soft_reject: Some(backlog),
             deps: deps(),
             deps_applied: true,
-            early_read: None,
+            ..PreAcceptOk::default()
         }),
         ReplyVerb::PreAcceptNack(PreAcceptNack { promised: ballot() }),
         ReplyVerb::AcceptReply(AcceptReply {

@@ -140,7 +140,10 @@ impl Search {
             Mutant::AppliedRivalIgnored | Mutant::UnfinishedRivalIgnored | Mutant::RestartKeepsRivals => {
                 (Storm, None, 10_000, &["T-RESEND"])
             }
-            Mutant::OvertakenAttemptAdmitted | Mutant::FirstAgeTrusted => (Storm, None, 1_000_000, &["T-RESEND"]),
+            Mutant::OvertakenAttemptAdmitted
+            | Mutant::OvertakenAttemptVotedFast
+            | Mutant::DoubtedAttemptExecutesLater
+            | Mutant::FirstAgeTrusted => (Storm, None, 1_000_000, &["T-RESEND"]),
             Mutant::StampedWriteTakesFastQuorum => (Island, five, 1000, &["T-RESEND"]),
             Mutant::FirstVotersUnconfirmed => (Swarm, five, 1000, &["I7", "I8"]),
             Mutant::SplitSkipsWait => (Swarm, None, 2000, &["I3", "I4"]),

@@ -20,7 +20,9 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 58] = [
+const ONLY_SCRIPTED: [Mutant; 60] = [
+    Mutant::OvertakenAttemptVotedFast,
+    Mutant::DoubtedAttemptExecutesLater,
     Mutant::OvertakenAttemptAdmitted,
     Mutant::FirstAgeTrusted,
     Mutant::LocalReadSkipsComparison,

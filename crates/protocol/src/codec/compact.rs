@@ -34,6 +34,7 @@ use crate::message::{
     StableKind, StableReply, Verb,
 };
 use crate::shared_record::IndexedDeps;
+use crate::stamp::Doubts;
 use crate::{
     Ballot, Blob, Bytes, CommandDiff, Dep, DepSet, Deps, DepsKnown, Durability, Hlc, Key, NodeId, NodeSet, Outcome,
     Route, Scope, Status, TableId, Timestamp, Token, Txn, TxnId,
@@ -379,7 +380,6 @@ structs! {
     Apply { ballot, execute_at, deps, outcome, txn; omitted }
     GetEphemeralReadDeps { txn, reader }
     ReadEphemeral { txn, deps }
-    PreAcceptOk { witnessed_at, rejected, soft_reject, deps, deps_applied; early_read }
     EarlyReadStatus { is_reading, gc_before }
     AcceptReply { outcome, promised, deps, committed_at }
     CommitReply { outcome, promised }
@@ -433,6 +433,32 @@ field!(
         let data = if set & 1 == 0 { None } else { Some(Field::take(from)?) };
         let gc_before = if set & 2 == 0 { None } else { Some(Hlc(u64::take(from)?)) };
         Some(Self { deps, data, gc_before })
+    }
+);
+
+field!(
+    PreAcceptOk,
+    |ok, to| {
+        ok.witnessed_at.put(to)?;
+        let Doubts { is_overtaken, may_be_attempt } = ok.doubts;
+        to.raw([u8::from(ok.rejected) | u8::from(is_overtaken) << 1 | u8::from(may_be_attempt) << 2])?;
+        ok.soft_reject.put(to)?;
+        ok.deps.put(to)?;
+        ok.deps_applied.put(to)?;
+        terse::put_added(&ok.early_read, to)
+    },
+    |from| {
+        let witnessed_at = Field::take(from)?;
+        let flags = u8::take(from).filter(|flags| *flags < 8)?;
+        Some(Self {
+            witnessed_at,
+            rejected: flags & 1 != 0,
+            doubts: Doubts { is_overtaken: flags & 2 != 0, may_be_attempt: flags & 4 != 0 },
+            soft_reject: Field::take(from)?,
+            deps: Field::take(from)?,
+            deps_applied: Field::take(from)?,
+            early_read: terse::take_added(from)?,
+        })
     }
 );
 

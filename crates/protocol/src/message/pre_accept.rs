@@ -3,7 +3,7 @@
 use super::EarlyReadStatus;
 use crate::deps::Deps;
 use crate::node_set::NodeSet;
-use crate::stamp::Stamp;
+use crate::stamp::{Doubts, Stamp};
 use crate::timestamp::{Ballot, Timestamp};
 use crate::txn::Txn;
 use serde::{Deserialize, Serialize, Serializer};
@@ -56,7 +56,7 @@ pub struct Backlog {
 }
 
 /// A replica's vote. Sent after fsync.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct PreAcceptOk {
     /// The id (a fast-path vote), or a later time above every conflicting transaction that the replica knows.
     pub witnessed_at: Timestamp,
@@ -69,8 +69,25 @@ pub struct PreAcceptOk {
     /// Whether the replica has applied all of `deps`.
     pub deps_applied: bool,
     /// Present in a first vote if the request has readers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub early_read: Option<EarlyReadStatus>,
+    /// Only a request with stamps raises any.
+    #[serde(default)]
+    pub doubts: Doubts,
+}
+
+impl Serialize for PreAcceptOk {
+    /// As for [`PreAccept`], only the defaults at the end can be left out.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { witnessed_at, rejected, soft_reject, deps, deps_applied, early_read, doubts } = self;
+        if *doubts != Doubts::default() {
+            (witnessed_at, rejected, soft_reject, deps, deps_applied, early_read, doubts).serialize(serializer)
+        } else if early_read.is_some() {
+            (witnessed_at, rejected, soft_reject, deps, deps_applied, early_read).serialize(serializer)
+        } else {
+            (witnessed_at, rejected, soft_reject, deps, deps_applied).serialize(serializer)
+        }
+    }
 }
 
 /// No vote: a higher ballot is promised, or the transaction has gone on without this coordinator.

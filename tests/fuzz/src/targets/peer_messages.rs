@@ -293,7 +293,7 @@ fn replies(at: Timestamp) -> Vec<ReplyVerb> {
             soft_reject: Some(Backlog { count: 101, max_age: 5, sum_age: 9 }),
             deps: deps(),
             deps_applied: true,
-            early_read: None,
+            ..PreAcceptOk::default()
         }),
         ReplyVerb::PreAcceptNack(PreAcceptNack { promised: ballot() }),
         ReplyVerb::AcceptReply(AcceptReply {

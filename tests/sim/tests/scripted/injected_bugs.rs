@@ -8,7 +8,10 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 80] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 83] = [
+    (attempt_is_refused_although_no_voter_knows_both_other_writes, Mutant::OvertakenAttemptVotedFast),
+    (attempt_is_refused_although_no_voter_knows_both_other_writes, Mutant::DoubtedAttemptExecutesLater),
+    (late_vote_does_not_move_an_attempt_behind_the_write_of_another_client, Mutant::DoubtedAttemptExecutesLater),
     (speculative_attempt_does_not_undo_the_write_of_another_client, Mutant::OvertakenAttemptAdmitted),
     (fast_clock_hides_no_delay_of_a_first_request, Mutant::FirstAgeTrusted),
     (answered_write_with_first_voters_survives_the_loss_of_any_minority, Mutant::FirstVotersUnconfirmed),

@@ -67,6 +67,52 @@ pub(crate) fn speculative_attempt_does_not_undo_the_write_of_another_client() {
     }
 }
 
+/// Releases all messages, and checks that `attempt` does not execute after `other`.
+fn assert_not_undone(mut script: Script, other: u32, attempt: u32) {
+    script.release();
+    let objection = objection_to(&mut script, attempt);
+    assert_eq!(objection_to(&mut script, other), None);
+    script.run();
+    assert_eq!(script.list(1, 0).last(), Some(&other), "the attempt has got {objection:?}");
+    script.finish();
+}
+
+/// Node 3 misses the first attempt, and node 2 the other client's write. Only these two vote on the second attempt.
+#[test]
+pub(crate) fn attempt_is_refused_although_no_voter_knows_both_other_writes() {
+    let mut script = Script::new(Setting { timeout: 10, ..quiet() });
+    rule(&mut script, |m| hold_if(matches!((m.owner, m.to), (1, 3) | (3, 2) | (2, 1))));
+    let write = script.draft(Java, 0b1, Assigns);
+    let first = script.attempt(write, 1);
+    let second = script.send_attempt(write, 2);
+    assert_eq!(objection_to(&mut script, first), None);
+    let other = script.begin(3, 0, 0b1);
+    script.run_for(20);
+    let second = script.read_attempt(second);
+    script.run_for(20);
+    assert_not_undone(script, other, second);
+}
+
+/// Both voters see the abandoned attempt before the other client's write, but node 2 only after that write has its time.
+#[test]
+pub(crate) fn late_vote_does_not_move_an_attempt_behind_the_write_of_another_client() {
+    let mut script = Script::new(Setting { timeout: 10, ..quiet() });
+    rule(&mut script, |m| hold_if(m.owner == 2 && m.is(&["PreAccept"]) || (m.owner, m.to) == (3, 2)));
+    let write = script.draft(Java, 0b1, Assigns);
+    let answered = script.send_attempt(write, 1);
+    let abandoned = script.attempt(write, 2);
+    script.run_for(1);
+    let answered = script.read_attempt(answered);
+    assert_eq!(objection_to(&mut script, answered), None);
+    release(&mut script, |m| (m.owner, m.to) == (2, 1));
+    script.run_for(2);
+    let other = script.begin(3, 0, 0b1);
+    script.run_for(20);
+    release(&mut script, |m| (m.owner, m.to) == (2, 2));
+    script.run_for(5);
+    assert_not_undone(script, other, abandoned);
+}
+
 /// The other client's write has no stamp, and begins together with the attempt, or with a stamped write to another key.
 #[test]
 fn bundle_hides_no_write_from_a_speculative_attempt() {
