@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// Estimated memory per partition and per entry besides their bytes, including unused capacity.
-pub(crate) const PARTITION_OVERHEAD: usize = 192;
+const PARTITION_OVERHEAD: usize = 192;
 pub(crate) const ENTRY_OVERHEAD: usize = 96;
 
 /// The memory of a larger merge is not kept for the next, because no limit counts it.

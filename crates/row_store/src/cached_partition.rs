@@ -62,15 +62,37 @@ pub(crate) struct MergeContext<'a> {
     pub(crate) horizon: Hlc,
 }
 
-#[derive(Clone, Debug, Default)]
+/// A cache has millions of these, so the partition of one row takes few bytes and no allocation of its own.
+#[derive(Clone, Debug)]
 pub(crate) struct CachedPartition {
-    /// A partition of one row has two slots, because the header has one even if it is absent.
-    slots: EntryMap<Slot, 2>,
-    memory: usize,
-    /// The lowest horizon at which one of the entries is worth purging.
-    due: Option<Hlc>,
+    slots: EntryMap<Slot, 1>,
+    /// The lowest horizon at which one of the entries is worth purging, or [`NEVER`].
+    due: Hlc,
+    /// The cache empties a partition long before this overflows.
+    memory: u32,
+    /// Whether the header is known to be absent, unless it has a slot.
+    lacks_header: bool,
     /// See [`UNREAD_EDITS_MAX`].
     pub(crate) unread_edits: u8,
+    /// Whether a read has used it since eviction last passed it.
+    pub(crate) was_read: bool,
+}
+
+const NEVER: Hlc = Hlc(u64::MAX);
+
+const _: () = assert!(size_of::<CachedPartition>() <= 88);
+
+impl Default for CachedPartition {
+    fn default() -> Self {
+        Self {
+            slots: EntryMap::default(),
+            due: NEVER,
+            memory: 0,
+            lacks_header: false,
+            unread_edits: 0,
+            was_read: false,
+        }
+    }
 }
 
 impl protocol::Prefetch for Slot {
@@ -85,7 +107,7 @@ impl protocol::Prefetch for Slot {
 
 impl protocol::Prefetch for CachedPartition {
     fn touch(&self) -> usize {
-        self.slots.touch() ^ self.memory
+        self.slots.touch() ^ self.memory()
     }
 
     fn touch_heap(&self) -> usize {
@@ -96,12 +118,12 @@ impl protocol::Prefetch for CachedPartition {
 impl CachedPartition {
     /// Estimated memory in bytes.
     pub(crate) fn memory(&self) -> usize {
-        self.memory
+        self.memory as usize
     }
 
     /// Whether the files no longer hold data that this partition still does, so that reloading it is cheaper.
     pub(crate) fn is_due(&self, horizon: Hlc) -> bool {
-        self.due.is_some_and(|due| due <= horizon)
+        self.due <= horizon && self.due != NEVER
     }
 
     pub(crate) fn lookup(&self, name: &[u8]) -> Lookup {
@@ -113,6 +135,7 @@ impl CachedPartition {
         match self.slots.floor(name) {
             Some((found, slot)) if **found == *name => slot.clone(),
             Some((_, slot)) if slot.is_gap_known => Slot { value: Lookup::Absent, is_gap_known: true },
+            _ if self.lacks_header && name.is_empty() => Slot { value: Lookup::Absent, is_gap_known: false },
             _ => Slot { value: Lookup::Unknown, is_gap_known: false },
         }
     }
@@ -167,6 +190,7 @@ impl CachedPartition {
         match fill {
             Fill::Point(name, value) if self.lookup(&name) == Lookup::Unknown => match value {
                 Some(value) => self.set_present(context, name, value, false),
+                None if *name == *HEADER => self.lacks_header = true,
                 None => self.put(name, Slot { value: Lookup::Absent, is_gap_known: false }),
             },
             Fill::Point(name, Some(header)) if *name == *HEADER => self.merge(context, &(name, header))?,
@@ -191,7 +215,7 @@ impl CachedPartition {
             }
             Fill::Point(..) | Fill::Range(..) => {}
         }
-        paranoid!(self.memory == self.memory_of_slots(), "a cached partition accounts for exactly its slots");
+        paranoid!(self.memory() == self.memory_of_slots(), "a cached partition accounts for exactly its slots");
         Ok(())
     }
 
@@ -222,12 +246,12 @@ impl CachedPartition {
         }
         let is_gap_known = *is_gap_known;
         format.merge_in_place(table, entry, value, scratch)?;
-        self.memory = self.memory + value.len() - before;
         let value = value.clone();
+        self.resize(before, value.len());
         if format.is_void_entry(table, self.header(), name, &value) {
             self.set_absent(name, is_gap_known);
         } else {
-            self.due = self.due.into_iter().chain(format.purge_due(table, name, &value, horizon)).min();
+            self.due = self.due.min(format.purge_due(table, name, &value, horizon).unwrap_or(NEVER));
         }
         Ok(())
     }
@@ -274,12 +298,12 @@ impl CachedPartition {
 
     fn set_present(&mut self, context: MergeContext<'_>, name: Bytes, value: Bytes, is_gap_known: bool) {
         self.due =
-            self.due.into_iter().chain(context.format.purge_due(context.table, &name, &value, context.horizon)).min();
+            self.due.min(context.format.purge_due(context.table, &name, &value, context.horizon).unwrap_or(NEVER));
         if let Some(Slot { value: Lookup::Present(old), is_gap_known: old_gap }) = self.slots.get_mut(&name) {
-            self.memory = self.memory + value.len() - old.len();
+            let length = value.len();
             *old_gap = is_gap_known;
-            *old = value;
-            return;
+            let before = std::mem::replace(old, value).len();
+            return self.resize(before, length);
         }
         self.put(name, Slot { value: Lookup::Present(value), is_gap_known });
     }
@@ -300,11 +324,18 @@ impl CachedPartition {
 
     fn put(&mut self, name: Bytes, slot: Slot) {
         invariant!(!slot.is_gap_known || slot.value != Lookup::Unknown, "a known gap follows a known name");
-        self.memory += slot.memory(&name);
-        self.memory -= self.slots.insert(name.clone(), slot).map_or(0, |old| old.memory(&name));
+        let bytes = slot.memory(&name);
+        let before = self.slots.insert(name.clone(), slot).map_or(0, |old| old.memory(&name));
+        self.resize(before, bytes);
     }
 
     fn remove(&mut self, name: &[u8]) {
-        self.memory -= self.slots.remove(name).map_or(0, |old| old.memory(name));
+        let before = self.slots.remove(name).map_or(0, |old| old.memory(name));
+        self.resize(before, 0);
+    }
+
+    /// Accounts for a part whose size has changed from `before` to `after` bytes.
+    fn resize(&mut self, before: usize, after: usize) {
+        self.memory = u32::try_from(self.memory() + after - before).expect("a write is far smaller than 3 GiB");
     }
 }
