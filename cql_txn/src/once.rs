@@ -192,7 +192,7 @@ pub(crate) fn read(body: &Blob, rows: &mut dyn PartitionReader, at: Timestamp) -
 /// Like [`read`], for a request id that is decoded.
 pub(crate) fn look_up(once: &Once, rows: &mut dyn PartitionReader, at: Timestamp) -> Vec<u8> {
     let (mut out, mut live) = (vec![FREE], 0);
-    rows.scan(&Span::default(), false, &mut |_, value| {
+    rows.scan(&Span { start: Bytes::copy_of(&name_of(&[0; 16])), end: None }, false, &mut |_, value| {
         match Record::open(value) {
             None => out[0] = UNREADABLE,
             Some(kept) if kept.expires <= at.hlc().0 => {}
@@ -256,4 +256,21 @@ pub(crate) fn execute(
     let place = execution.writes.partition_point(|(other, _)| *other < key);
     execution.writes.insert(place, (key, write));
     Ok(execution)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::MemoryPartition;
+
+    /// The row cache serves no scan that includes the header.
+    #[test]
+    fn a_lookup_scans_the_lowest_id_and_not_the_header() {
+        let once = Once { request_id: [0; 16], statement: [1; 16], retention: 1 };
+        let mut rows = MemoryPartition([(Bytes::default(), Bytes::copy_of(b"header"))].into());
+        assert_eq!(look_up(&once, &mut &rows, Timestamp::NONE), [FREE]);
+        let record = Record { request_id: &once.request_id, statement: &once.statement, expires: 1, result: &[] };
+        rows.0.extend([record.entry()]);
+        assert_eq!(look_up(&once, &mut &rows, Timestamp::NONE)[0], TAKEN);
+    }
 }

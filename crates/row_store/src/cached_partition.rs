@@ -148,13 +148,14 @@ impl CachedPartition {
         backwards: bool,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> bool,
     ) -> Option<Span> {
+        paranoid!(*span.start != *HEADER, "a scan does not include the header");
         let rest = if backwards { self.scan_backwards(span, visit) } else { self.scan_forwards(span, visit) };
         rest.filter(|rest| !rest.is_empty())
     }
 
     fn scan_forwards(&self, span: &Span, visit: &mut dyn FnMut(&[u8], &Bytes) -> bool) -> Option<Span> {
         let rest = |start| Some(Span { start, end: span.end.clone() });
-        if self.lookup(&span.start) == Lookup::Unknown {
+        if *span.start == *HEADER || self.lookup(&span.start) == Lookup::Unknown {
             return Some(span.clone());
         }
         for (name, slot) in self.slots.range(span.bounds(), false) {
