@@ -27,6 +27,8 @@ pub struct Checkpoint {
     pub horizon: Hlc,
     /// See [`Summary::ahead`].
     pub ahead: GroupHorizons,
+    /// Whether purge records may be final. That needs cluster version 7, because earlier releases would not retract them.
+    pub marks_final: bool,
 }
 
 /// The changes of one checkpoint in key order. They must be stored atomically.
@@ -72,7 +74,8 @@ impl<'a> Flush<'a> {
         summary.ahead.advance(&checkpoint.ahead, summary.horizon);
         let position = (Bytes::copy_of(key::POSITION), Some(Bytes::copy_of(&checkpoint.position.to_be_bytes())));
         let ready = Box::new(std::iter::once(Ok(position)));
-        let update = Update::new(format, snapshot, summary);
+        let mut update = Update::new(format, snapshot, summary);
+        update.marks_final = checkpoint.marks_final;
         let entry_count = partitions.iter().map(|(_, deltas)| deltas.len()).sum();
         let entries_of = |(key, deltas): (&'a Key, &'a Deltas)| {
             deltas.range((Bound::Unbounded, Bound::Unbounded), false).map(move |(name, _)| (key, &name[..]))
@@ -139,7 +142,9 @@ impl<'a> Flush<'a> {
         let mut bytes = 0;
         for (name, delta) in deltas.range((from, Bound::Unbounded), false) {
             if self.merged_count.is_multiple_of(READ_AHEAD_MAX) {
-                self.update.snapshot.read_ahead(&Vec::from_iter(self.unannounced.by_ref().take(READ_AHEAD_MAX)));
+                self.update
+                    .snapshot
+                    .read_ahead(format, &Vec::from_iter(self.unannounced.by_ref().take(READ_AHEAD_MAX)));
             }
             self.merged_count += 1;
             stored.truncate(name_start);

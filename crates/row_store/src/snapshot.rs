@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::vector_codes::{Coder, VectorCodes};
 use imbl::OrdMap;
-use protocol::{Bytes, Key, Span, TableId, VectorQuery, paranoid};
+use protocol::{Bytes, Key, RowFormat, Span, TableId, VectorQuery, paranoid};
 use std::sync::Arc;
 
 /// A stored key with its new value. `None` deletes the key.
@@ -28,8 +28,9 @@ pub trait Snapshot: Send + Sync {
         Box::new(|key| self.get(key))
     }
 
-    /// Announces that these entries, each a partition and a name, and their headers are about to be read one by one.
-    fn read_ahead(&self, _upcoming: &[(&Key, &[u8])]) {}
+    /// Announces that these entries, each a partition and a name, their headers and their purge records are about
+    /// to be read one by one.
+    fn read_ahead(&self, _format: &dyn RowFormat, _upcoming: &[(&Key, &[u8])]) {}
 
     /// The keys and values in `span`, in ascending or descending order.
     fn scan(&self, span: &Span, backwards: bool) -> Scan<'_>;
@@ -96,7 +97,7 @@ impl MemoryFiles {
     }
 
     /// Merges a checkpoint's buffers into the tree.
-    pub fn flush(&mut self, format: &dyn protocol::RowFormat, checkpoint: &crate::Checkpoint) -> Result<(), Error> {
+    pub fn flush(&mut self, format: &dyn RowFormat, checkpoint: &crate::Checkpoint) -> Result<(), Error> {
         let mut pruner = crate::prune::Pruner::new(checkpoint);
         while !pruner.is_done() {
             let changes = pruner.step(format, self, crate::Summary::read(self)?)?;

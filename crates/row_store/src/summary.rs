@@ -71,6 +71,11 @@ impl Summary {
         writes.iter().filter(|(key, _)| at.hlc() >= self.horizon_of(key.routing.group)).cloned().collect()
     }
 
+    /// Whether `table` has a secondary index.
+    pub(crate) fn is_indexed(&self, table: TableId) -> bool {
+        self.indexes.values().any(|index| index.table == table)
+    }
+
     /// The live data of all tables.
     pub fn total(&self) -> TableSize {
         let add =
@@ -80,9 +85,14 @@ impl Summary {
 
     /// Accounts for a key of `table` whose value changes from `old` to `new`.
     pub(crate) fn replace(&mut self, table: TableId, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
+        self.resize(table, key, old.map(<[u8]>::len), new.map(<[u8]>::len));
+    }
+
+    /// Like [`Self::replace`], with the lengths of the values.
+    pub(crate) fn resize(&mut self, table: TableId, key: &[u8], old: Option<usize>, new: Option<usize>) {
         invariant!(key::table_of(key) == Some(table), "a key counts against the table or index that it belongs to");
         let size = self.tables.entry(table).or_default();
-        let bytes = |value: Option<&[u8]>| value.map_or(0, |value| (key.len() + value.len()) as u64);
+        let bytes = |length: Option<usize>| length.map_or(0, |length| (key.len() + length) as u64);
         size.keys = (size.keys + u64::from(new.is_some())).saturating_sub(old.is_some().into());
         size.bytes = (size.bytes + bytes(new)).saturating_sub(bytes(old));
         if size.keys == 0 {

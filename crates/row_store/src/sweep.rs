@@ -4,9 +4,9 @@
 //! that no merge touches. A periodic scan would read all the data.
 
 use crate::snapshot::READ_AHEAD_MAX;
-use crate::update::Update;
+use crate::update::{Replaced, Update, final_length};
 use crate::{Change, Checkpoint, Error, GroupHorizons, Scan, Snapshot, Summary, key};
-use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Span, TableId, invariant};
+use protocol::{Bytes, HEADER, Hlc, Key, RowFormat, Span, TableId, invariant, paranoid};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The least that one entry counts against a step's budget, in bytes.
@@ -99,14 +99,14 @@ impl Sweeper {
         let mut window = VecDeque::new();
         loop {
             if window.is_empty() {
-                window = next_window(snapshot, &mut due_keys, batch.budget)?;
+                window = batch.next_window(&mut due_keys)?;
             }
-            let Some(due) = window.pop_front() else { break };
+            let Some((due, record)) = window.pop_front() else { break };
             was_due = true;
             if self.resume.replace(due.clone()).as_ref() != Some(&due) {
                 self.header = None;
             }
-            let is_done = self.sweep(&mut batch, &due)?;
+            let is_done = self.sweep(&mut batch, &due, &record)?;
             report(budget - batch.budget);
             if !is_done {
                 break;
@@ -143,7 +143,7 @@ impl Sweeper {
     }
 
     /// Purges the entry of one due key. Returns false if the budget ran out first.
-    fn sweep(&mut self, batch: &mut SweepBatch<'_>, due: &Bytes) -> Result<bool, Error> {
+    fn sweep(&mut self, batch: &mut SweepBatch<'_>, due: &Bytes, record: &Bytes) -> Result<bool, Error> {
         let stored = key::due_entry(due).ok_or_else(|| Error::unknown("a purge record"))?;
         let (partition, name) = key::decode_entry(stored)?;
         let table = partition.table;
@@ -154,9 +154,23 @@ impl Sweeper {
         if *due >= first_due_after(horizon) {
             return Ok(true);
         }
-        // Merges remove the entries of a dropped table, and the summary has stopped counting its keys.
+        // Merges remove the entries of a dropped table.
         if batch.update.summary.dropped.contains(&table) {
-            batch.changes.insert(due.clone(), None);
+            batch.remove_record(table, due, record);
+            return Ok(true);
+        }
+        if let Some(length) = batch.unread_length(table, &batch.update.current_record(due, record)) {
+            invariant!(!batch.changes.contains_key(stored), "a change of an entry retracts its final record");
+            paranoid!(
+                batch
+                    .get(stored)?
+                    .is_some_and(|old| old.len() == length && format.purge(table, None, horizon)(name, &old).is_none()),
+                "nothing remains of the entry of a final record"
+            );
+            batch.charge(0);
+            batch.update.summary.resize(table, stored, Some(length), None);
+            batch.changes.insert(Bytes::copy_of(stored), None);
+            batch.remove_record(table, due, record);
             return Ok(true);
         }
         let header = batch.get(prefix)?;
@@ -179,21 +193,11 @@ impl Sweeper {
             if let Some(next) = new.as_ref().and_then(|new| format.purge_due(table, name, new, horizon)) {
                 batch.update.schedule(table, stored, next)?;
             }
-            batch.replace(table, stored, &old, new)?;
+            batch.replace(table, (stored, name), &old, new)?;
         }
-        batch.update.summary.replace(table, due, Some(&[]), None);
-        batch.changes.insert(due.clone(), None);
+        batch.remove_record(table, due, record);
         Ok(true)
     }
-}
-
-/// The next due keys, but no more than `budget` can cover. Their entries lie anywhere in the tree, so it announces them.
-fn next_window(snapshot: &dyn Snapshot, due_keys: &mut Scan<'_>, budget: usize) -> Result<VecDeque<Bytes>, Error> {
-    let count = budget.div_ceil(ENTRY_COST).clamp(1, READ_AHEAD_MAX);
-    let window: VecDeque<Bytes> = due_keys.take(count).map(|entry| Ok(entry?.0)).collect::<Result<_, Error>>()?;
-    let entries = Vec::from_iter(window.iter().filter_map(|due| key::decode_entry(key::due_entry(due)?).ok()));
-    snapshot.read_ahead(&Vec::from_iter(entries.iter().map(|(partition, name)| (partition, *name))));
-    Ok(window)
 }
 
 fn first_due_after(horizon: Hlc) -> Bytes {
@@ -219,12 +223,37 @@ pub(crate) fn purge_early(
         return Ok(None);
     }
     let mut update = Update::new(format, snapshot, summary);
-    let replaced = crate::update::Replaced { table, key: stored, name, old: Some(&old), new: new.as_deref() };
+    let replaced = Replaced { table, key: stored, name, old: Some(&old), new: new.as_deref() };
     update.replace(&replaced, horizon)?;
     Ok(Some(update.complete([(stored.clone(), new)])))
 }
 
 impl SweepBatch<'_> {
+    /// The next purge records, but no more than the budget can cover. Their entries lie anywhere in the tree, so it announces
+    /// those that it will read.
+    fn next_window(&self, records: &mut Scan<'_>) -> Result<VecDeque<(Bytes, Bytes)>, Error> {
+        let count = self.budget.div_ceil(ENTRY_COST).clamp(1, READ_AHEAD_MAX);
+        let window: VecDeque<(Bytes, Bytes)> = records.take(count).collect::<Result<_, Error>>()?;
+        let to_read = window.iter().filter_map(|(due, record)| {
+            let (partition, name) = key::decode_entry(key::due_entry(due)?).ok()?;
+            self.unread_length(partition.table, record).is_none().then_some((partition, name))
+        });
+        let entries = Vec::from_iter(to_read);
+        let upcoming = Vec::from_iter(entries.iter().map(|(partition, name)| (partition, *name)));
+        self.update.snapshot.read_ahead(self.update.format, &upcoming);
+        Ok(window)
+    }
+
+    /// The length of the entry's value, if its purge `record` saves reading it. Only the value names its index keys.
+    fn unread_length(&self, table: TableId, record: &[u8]) -> Option<usize> {
+        final_length(record).filter(|_| !self.update.summary.is_indexed(table))
+    }
+
+    fn remove_record(&mut self, table: TableId, due: &Bytes, stored: &Bytes) {
+        let record = self.update.current_record(due, stored);
+        self.update.set_record(table, due.clone(), Some(&record), None);
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.changes.get(key).map_or_else(|| self.update.snapshot.get(key), |changed| Ok(changed.clone()))
     }
@@ -233,9 +262,15 @@ impl SweepBatch<'_> {
         self.budget = self.budget.saturating_sub(bytes + ENTRY_COST);
     }
 
-    fn replace(&mut self, table: TableId, key: &[u8], old: &Bytes, new: Option<Bytes>) -> Result<(), Error> {
+    fn replace(
+        &mut self,
+        table: TableId,
+        (key, name): (&[u8], &[u8]),
+        old: &Bytes,
+        new: Option<Bytes>,
+    ) -> Result<(), Error> {
         if new.as_ref() != Some(old) {
-            self.update.account(table, key, Some(old), new.as_deref())?;
+            self.update.account(&Replaced { table, key, name, old: Some(old), new: new.as_deref() })?;
             self.changes.insert(Bytes::copy_of(key), new);
         }
         Ok(())
@@ -264,7 +299,7 @@ impl SweepBatch<'_> {
                     {
                         self.update.schedule(table, &stored, next)?;
                     }
-                    self.replace(table, &stored, &old, new)?;
+                    self.replace(table, (&stored, name), &old, new)?;
                 }
                 if self.budget == 0 {
                     span.start = key::successor(name);

@@ -90,6 +90,7 @@ impl Node {
                 buffers,
                 position: self.time,
                 horizon: Hlc(self.time),
+                marks_final: true,
                 ..Checkpoint::default()
             }
         });

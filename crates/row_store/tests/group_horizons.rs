@@ -28,7 +28,9 @@ fn each_group_purges_and_replays_by_its_own_horizon() {
         }
         let ahead = GroupHorizons(ahead.iter().map(|(group, time)| (*group, Hlc(*time))).collect());
         let buffers = vec![rows.seal(number)];
-        files.flush(&Toy, &Checkpoint { number, buffers, position: 0, horizon: Hlc(horizon), ahead }).unwrap();
+        files
+            .flush(&Toy, &Checkpoint { number, buffers, position: 0, horizon: Hlc(horizon), ahead, marks_final: true })
+            .unwrap();
         rows.release(Hlc(horizon));
         while let Some(changes) = sweeper.step(&Toy, &files, Summary::read(&files).unwrap(), 1).unwrap() {
             files.write(changes);

@@ -125,6 +125,8 @@ impl World {
                         buffers: vec![self.rows.seal(number)],
                         position: 0,
                         horizon,
+                        // A tree has both kinds of purge records.
+                        marks_final: number % 4 != 0,
                         ..Checkpoint::default()
                     },
                     false,

@@ -50,8 +50,13 @@ impl ExpiringRows {
         let cell = CellChange { column: 0, path: None, timestamp: now.0.cast_signed(), expiry: Some(expiry), value };
         let row = RowChange { deleted: None, cells: vec![cell] }.encode(Grace { now: now.0 / 1_000_000, seconds: 0 });
         self.rows.merge(&key, &[(Bytes::copy_of(ROW), row)]).expect(KNOWN);
-        let checkpoint =
-            Checkpoint { number, buffers: vec![self.rows.seal(number)], position: 0, horizon, ..Checkpoint::default() };
+        let checkpoint = Checkpoint {
+            number,
+            buffers: vec![self.rows.seal(number)],
+            horizon,
+            marks_final: true,
+            ..Checkpoint::default()
+        };
         self.files.flush(&*self.format, &checkpoint).expect(KNOWN);
         self.rows.release(horizon);
         let summary = Summary::read(&self.files).expect(KNOWN);

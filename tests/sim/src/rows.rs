@@ -134,7 +134,9 @@ impl SimRows {
             Phase::Idle => {
                 let number = self.files.checkpoint() + 1;
                 let buffers = vec![self.rows.seal(number)];
-                Phase::Sealed(Checkpoint { number, buffers, position: appended.0, horizon: gc_before, ahead }, appended)
+                let checkpoint =
+                    Checkpoint { number, buffers, position: appended.0, horizon: gc_before, ahead, marks_final: true };
+                Phase::Sealed(checkpoint, appended)
             }
             Phase::Sealed(checkpoint, after) if after <= durable => {
                 self.sweeper.on_flush(&*self.format, &checkpoint);

@@ -192,6 +192,7 @@ impl FirstWorker {
         self.record_positions();
         if let Some(upkeep) = &self.upkeeps[0] {
             upkeep.checkpointer.purge_limit.set(machine.purge_limit());
+            upkeep.checkpointer.marks_final.set(machine.marks_final());
         }
         self.stores.snapshots.expire();
         self.service.streamed.set(machine.streamed());

@@ -87,6 +87,8 @@ pub(crate) struct Checkpointer {
     pub(crate) purge_limit: Cell<Hlc>,
     /// The limit of [`Checkpoint::ahead`], if the cluster version allows that.
     pub(crate) purge_limit_ahead: Cell<Option<Hlc>>,
+    /// See [`Checkpoint::marks_final`].
+    pub(crate) marks_final: Cell<bool>,
 }
 
 impl Checkpointer {
@@ -112,6 +114,7 @@ impl Checkpointer {
             reached: Cell::new(BytePosition::ZERO),
             purge_limit: Cell::new(Hlc(0)),
             purge_limit_ahead: Cell::new(None),
+            marks_final: Cell::new(false),
         }
     }
 
@@ -272,7 +275,8 @@ impl Checkpointer {
         let position = self.log.appended().0;
         let limit = self.purge_limit.get();
         let limit_ahead = self.purge_limit_ahead.get();
-        let mut checkpoint = Checkpoint { number, position, horizon: limit, ..Checkpoint::default() };
+        let marks_final = self.marks_final.get();
+        let mut checkpoint = Checkpoint { number, position, horizon: limit, marks_final, ..Checkpoint::default() };
         let mut by_group = Vec::new();
         for store in &self.stores {
             let (buffer, gc_before, ahead) = store.seal(number).await?;

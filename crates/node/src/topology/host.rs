@@ -77,6 +77,7 @@ impl Host {
             }
             self.rows.checkpointer.purge_limit.set(self.topology.purge_limit());
             self.rows.checkpointer.purge_limit_ahead.set(Some(self.topology.purge_limit_ahead()));
+            self.rows.checkpointer.marks_final.set(*self.view.cluster_version.borrow() >= ClusterVersion::V7);
             self.view.detection.set_left_behind(self.topology.is_left_behind());
             let members = self.quorum.policy_members();
             if hardened.as_ref() != Some(&members) {

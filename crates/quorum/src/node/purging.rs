@@ -196,6 +196,11 @@ impl Node {
         Hlc(wall.min(self.context.purge_limit(grace)).0)
     }
 
+    /// Whether the store of quorum tables may write final purge records, which earlier releases would not retract.
+    pub fn marks_final(&self) -> bool {
+        self.context.version >= Some(ClusterVersion::V7)
+    }
+
     /// The highest horizon at which the store of quorum tables may purge.
     pub fn purge_limit(&self) -> Hlc {
         let Context { floor, purging, .. } = &self.context;

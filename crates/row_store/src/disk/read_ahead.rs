@@ -5,7 +5,7 @@
 
 use super::tables::Tables;
 use crate::key;
-use protocol::Key;
+use protocol::{Hlc, Key, RowFormat};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,10 +20,10 @@ const SLOW_LOOKUP: Duration = Duration::from_micros(100);
 const SAMPLES: usize = 6;
 
 /// Reads the entries `upcoming`, each a partition and a name, if they seem not to be cached.
-pub(super) fn read_ahead(tables: &Tables, upcoming: &[(&Key, &[u8])]) {
+pub(super) fn read_ahead(tables: &Tables, format: &dyn RowFormat, upcoming: &[(&Key, &[u8])]) {
     let is_slow = |(partition, name): &&(&Key, &[u8])| {
         let began = Instant::now();
-        read(tables, partition, name);
+        read(tables, format, partition, name);
         began.elapsed() >= SLOW_LOOKUP
     };
     let share = upcoming.len().div_ceil(THREADS);
@@ -34,7 +34,7 @@ pub(super) fn read_ahead(tables: &Tables, upcoming: &[(&Key, &[u8])]) {
         for entries in upcoming.chunks(share) {
             let read_all = move || {
                 for (partition, name) in entries {
-                    read(tables, partition, name);
+                    read(tables, format, partition, name);
                 }
             };
             // Without a thread, the caller reads these entries itself.
@@ -43,10 +43,15 @@ pub(super) fn read_ahead(tables: &Tables, upcoming: &[(&Key, &[u8])]) {
     });
 }
 
-/// Reads a partition's header and one entry, without the pieces of a large value. The caller meets any error again.
-fn read(tables: &Tables, partition: &Key, name: &[u8]) {
+/// Reads a partition's header, one entry and its purge record, without the pieces of a large value. The caller meets any
+/// error again.
+fn read(tables: &Tables, format: &dyn RowFormat, partition: &Key, name: &[u8]) {
     let mut stored = key::partition_prefix(partition);
     let _ = tables.stored(&stored);
     stored.extend_from_slice(name);
-    let _ = tables.stored(&stored);
+    if let Ok(Some(value)) = tables.stored(&stored)
+        && let Some(time) = format.purge_due(partition.table, name, &value, Hlc(0))
+    {
+        let _ = tables.stored(&key::due(time, &stored));
+    }
 }

@@ -257,8 +257,8 @@ impl Snapshot for Tables {
         self.stored(key)?.map_or(Ok(None), |stored| pieces::join(self, key, stored))
     }
 
-    fn read_ahead(&self, upcoming: &[(&protocol::Key, &[u8])]) {
-        super::read_ahead::read_ahead(self, upcoming);
+    fn read_ahead(&self, format: &dyn protocol::RowFormat, upcoming: &[(&protocol::Key, &[u8])]) {
+        super::read_ahead::read_ahead(self, format, upcoming);
     }
 
     fn cursor(&self) -> Cursor<'_> {
