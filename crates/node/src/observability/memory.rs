@@ -49,6 +49,8 @@ fn parts(snapshot: &Snapshot) -> Vec<Part> {
             held.in_flight_bytes as u64,
             Some((port.in_flight_memory_max, "[client_port] in_flight_memory_max")),
         ),
+        ("row file blocks", snapshot.row_files.block_cache_bytes, None),
+        ("row file indexes", snapshot.row_files.index_bytes, None),
         ("rows", snapshot.sum(|store| store.rows.memory()), Some((config.rows.memory_max, "[rows] memory_max"))),
         ("unsent responses", held.output_bytes as u64, Some((port.output_total_max, "[client_port] output_total_max"))),
     ]

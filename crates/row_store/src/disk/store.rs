@@ -7,6 +7,7 @@ use super::tree::{Tree, Version};
 use super::writer::{Writer, WriterRequest};
 use crate::{Checkpoint, Error, Job, JobResult, JobRunner, Snapshot, TableSize, WantedIndex};
 use journal::{Disk, Marker, Stopwatch, Timings};
+use lsm_tree::AbstractTree;
 use protocol::{RowFormat, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -82,6 +83,8 @@ pub struct StoreStats {
     pub files: usize,
     /// The memory of the files' top-level indexes in bytes, which no cache limits.
     pub index_bytes: u64,
+    /// The memory of the cache of file blocks in bytes.
+    pub block_cache_bytes: u64,
     /// The number of level-0 runs, which wait for a merge.
     pub runs: usize,
     /// Bytes of keys and values that merges have written since the start, before compression.
@@ -298,6 +301,7 @@ impl RowStore {
             file_bytes: tables.size(),
             files: tables.iter().count(),
             index_bytes: tables.index_bytes(),
+            block_cache_bytes: tree.lsm.tree_config().cache.size(),
             runs: tables.new_runs,
             merged_bytes: tree.control.merged_bytes.load(Ordering::Relaxed),
             largest_merge_bytes: tree.control.largest_merge_bytes.load(Ordering::Relaxed),
