@@ -73,8 +73,8 @@ pub use template::{Value, is_plan_too_large};
 pub mod by_timestamp {
     pub use crate::narrowing::{Narrowing, Sieve, Wanted};
     pub use crate::row::by_timestamp::{
-        CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, entry_due, first_value, merge_entries,
-        newest_timestamp, purge_entry, spans_due,
+        CellChange, Grace, LIVENESS, PartitionChange, RangeChange, RowChange, deleted_spans, entry_due, first_value,
+        is_covered, is_deletion, merge_entries, newest_timestamp, purge_entry,
     };
     pub use crate::row::late::trail::Trail;
     pub use crate::row::late::{Receipt, Replay, late_write};

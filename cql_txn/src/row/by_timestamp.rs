@@ -196,6 +196,19 @@ pub fn purge_entry(
     super::purge::retain(value, row, Deletions { plain, records: &[] }, is_kept, |_| false)
 }
 
+/// Whether the range or partition deletions in `header` cover all of a row, so that [`purge_entry`] never leaves any.
+pub fn is_covered(header: &[u8], name: &[u8], value: &[u8]) -> bool {
+    let check = || {
+        let outer = Header::open(Some(header))?.covering(clustering_of(name)?)?;
+        let mut row = StoredRow::open(value)?;
+        let is_hidden = |cell: Cell<'_>| outer.plain_covers(&cell);
+        let is_covered =
+            row.deletions.plain <= outer.plain && row.live.is_none_or(is_hidden) && row.cells.all(is_hidden);
+        row.cells.end(is_covered)
+    };
+    check().unwrap_or(false)
+}
+
 /// The lowest horizon at which a part of the entry can be purged.
 pub fn entry_due(name: &[u8], value: &[u8]) -> Option<u64> {
     if name == HEADER {
@@ -225,7 +238,13 @@ pub fn first_value(entry: &[u8]) -> Result<Option<&[u8]>, Undecodable> {
     }
 }
 
-/// The rows to purge before `header` is purged at `horizon`.
-pub fn spans_due(header: &[u8], horizon: u64) -> Vec<Span> {
-    Header::open(Some(header)).map_or_else(Vec::new, |header| header.spans_by_timestamp(horizon))
+/// Whether an entry has only tombstones.
+pub fn is_deletion(name: &[u8], value: &[u8]) -> bool {
+    let has_no_value = |mut row: StoredRow<'_>| row.live.is_none() && row.cells.all(|cell| cell.value.is_none());
+    name == HEADER || StoredRow::open(value).is_some_and(has_no_value)
+}
+
+/// The rows that `header` deletes.
+pub fn deleted_spans(header: &[u8]) -> Vec<Span> {
+    Header::open(Some(header)).map_or_else(Vec::new, |header| header.spans_by_timestamp())
 }

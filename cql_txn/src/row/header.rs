@@ -193,11 +193,13 @@ impl<'a> Header<'a> {
         self.decode()?.iter().filter_map(|(_, deletions)| end_of(deletions.plain?)).min()
     }
 
-    pub(super) fn spans_by_timestamp(&self, horizon: u64) -> Vec<Span> {
-        let segments = self.decode().unwrap_or_default();
+    /// Adjacent deletions share a span.
+    pub(super) fn spans_by_timestamp(&self) -> Vec<Span> {
+        let mut segments = self.decode().unwrap_or_default();
+        segments.dedup_by_key(|(_, deletions)| deletions.plain.is_some());
         let ends = segments.iter().skip(1).map(|(start, _)| Some(*start)).chain([None]);
-        let due = segments.iter().zip(ends).filter(|((_, of), _)| of.plain.is_some_and(|at| is_over(at, horizon)));
-        due.map(|((start, _), end)| span_of(start, end)).filter(|span| !span.is_empty()).collect()
+        let deleted = segments.iter().zip(ends).filter(|((_, deletions), _)| deletions.plain.is_some());
+        deleted.map(|((start, _), end)| span_of(start, end)).filter(|span| !span.is_empty()).collect()
     }
 }
 

@@ -46,6 +46,10 @@ impl<P: Fn() -> Option<Arc<Policy>> + Send + Sync + 'static> RowFormat for Polic
         })
     }
 
+    fn is_void<'h>(&self, table: TableId, header: Option<&'h [u8]>) -> protocol::IsVoid<'h> {
+        Format.is_void(table, header)
+    }
+
     fn horizon_may_fall(&self) -> bool {
         Format.horizon_may_fall()
     }

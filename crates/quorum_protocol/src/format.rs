@@ -81,8 +81,8 @@ impl RowFormat for Format {
         cql_txn::CqlSemantics.indexer(definition)
     }
 
-    fn deleted_spans(&self, table: TableId, header: &[u8], horizon: Hlc) -> Vec<Span> {
-        if Storage::is_hardened(table) { Vec::new() } else { by_timestamp::spans_due(header, horizon.0) }
+    fn deleted_spans(&self, table: TableId, header: &[u8], _: Hlc) -> Vec<Span> {
+        if Storage::is_hardened(table) { Vec::new() } else { by_timestamp::deleted_spans(header) }
     }
 
     fn purge<'h>(&self, table: TableId, header: Option<&'h [u8]>, horizon: Hlc) -> Purge<'h> {
@@ -98,13 +98,32 @@ impl RowFormat for Format {
         }
     }
 
+    fn is_void<'h>(&self, table: TableId, header: Option<&'h [u8]>) -> protocol::IsVoid<'h> {
+        match header.filter(|_| !Storage::is_hardened(table)) {
+            Some(header) => Box::new(move |name, value| by_timestamp::is_covered(header, name, value)),
+            None => Box::new(|_, _| false),
+        }
+    }
+
     fn horizon_may_fall(&self) -> bool {
         true
     }
 
     fn purge_due(&self, table: TableId, name: &[u8], value: &[u8], purged: Hlc) -> Option<Hlc> {
-        let due = if Storage::is_hardened(table) { None } else { by_timestamp::entry_due(name, value) };
-        due.map(|due| Hlc(due.max(purged.0.saturating_add(1))))
+        if Storage::is_hardened(table) {
+            return None;
+        }
+        let next = purged.0.saturating_add(1);
+        if name != protocol::HEADER {
+            return by_timestamp::entry_due(name, value).map(|due| Hlc(due.max(next)));
+        }
+        // Only the tombstones of a header must outlast the grace. The rows under them go at the first sweep.
+        if purged == Hlc(0) {
+            return Some(Hlc(next));
+        }
+        // Each sweep schedules the header again. Up to an eighth of delay lets those of a busy partition share a record.
+        let due = by_timestamp::entry_due(name, value)?.max(next);
+        Some(Hlc(due.next_multiple_of(1 << ((due - purged.0) / 8).max(1).ilog2())))
     }
 }
 

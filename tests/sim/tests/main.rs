@@ -18,6 +18,7 @@ mod latency;
 mod mixed;
 mod mutants;
 mod programs;
+mod quorum_queue;
 mod quorum_ranges;
 mod refills;
 mod replay;
