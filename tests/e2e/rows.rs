@@ -217,7 +217,20 @@ async fn deleted_values_leave_all_files_of_an_idle_node() {
 #[tokio::test]
 #[ignore = "needs Linux and permission to mount a tmpfs"]
 async fn rows_that_fill_the_disk_can_be_deleted_truncated_and_dropped() {
-    let mut processes = Processes::prepare_with("rows-relief", 1, |config| {
+    let removals = [("a", "DELETE FROM k.a WHERE p = 1"), ("b", "TRUNCATE k.b"), ("c", "DROP TABLE k.c")];
+    fill_and_remove("full", ("journal", "accordd_row_file_bytes"), &removals).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Linux and permission to mount a tmpfs"]
+async fn quorum_rows_that_fill_the_disk_can_be_deleted_within_their_grace() {
+    fill_and_remove("off", ("quorum/journal", "accordd_quorum_file_bytes"), &[("a", "DELETE FROM k.a WHERE p = 1")])
+        .await;
+}
+
+/// Fills the disk with each table of `removals` in turn, and empties it with that table's statement.
+async fn fill_and_remove(mode: &str, (journal, metric): (&str, &str), removals: &[(&str, &str)]) {
+    let mut processes = Processes::prepare_with(&format!("rows-relief-{mode}"), 1, |config| {
         config.rows.checkpoint_period = Duration::from_secs(1);
         config.timeouts.client_deadline = Duration::from_secs(2);
     });
@@ -226,10 +239,11 @@ async fn rows_that_fill_the_disk_can_be_deleted_truncated_and_dropped() {
     processes.start_all().await;
     let connection = processes.connect(0).await;
     ok(&connection, "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}").await;
-    let journal = processes.data_dir(0).join("journal");
+    let journal = processes.data_dir(0).join(journal);
     let is_compacted = || fs::read_dir(&journal).expect("a directory").flatten().filter(is_segment).count() == 1;
-    for (table, removal) in [("a", "DELETE FROM k.a WHERE p = 1"), ("b", "TRUNCATE k.b"), ("c", "DROP TABLE k.c")] {
-        ok(&connection, &format!("CREATE TABLE k.{table} (p int, c int, v blob, PRIMARY KEY (p, c))")).await;
+    for (table, removal) in removals {
+        let columns = "p int, c int, v blob, PRIMARY KEY (p, c)";
+        ok(&connection, &format!("CREATE TABLE k.{table} ({columns}) WITH transactional_mode = '{mode}'")).await;
         let text = format!("INSERT INTO k.{table} (p, c, v) VALUES (1, ?, ?)");
         let insert = async |row| run(&connection, &text, &[int(row), bytes(&value(row))]).await;
         // A refusal counts only once the journal has deleted its old segments.
@@ -248,7 +262,7 @@ async fn rows_that_fill_the_disk_can_be_deleted_truncated_and_dropped() {
         }
         assert!(rows > 300, "{rows} rows fill the disk");
         ok(&connection, removal).await;
-        wait_for_metric(&processes, 0, "accordd_row_file_bytes", |bytes| bytes < 10 * SIZE as u64).await;
+        wait_for_metric(&processes, 0, metric, |bytes| bytes < 10 * SIZE as u64).await;
         processes.wait_healthy().await;
     }
 }

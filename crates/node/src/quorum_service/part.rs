@@ -4,6 +4,7 @@ use super::inbox::{Inboxes, Job};
 use super::replay::RECORD_VERSION;
 use super::store::Store;
 use crate::storage::buffers::Fill;
+use cql_txn::{Storage, by_timestamp};
 use journal::{Batch, Capacity, Kind};
 use protocol::{BatchNumber, Blob, Entry, Epoch, Hlc, Key, NodeId, ReadId, RowAnswer, RowQuery, Timestamp, TxnId};
 use quorum::{Backlog, Counts, Done, Input, Ready, Sealed, SyncQueue, Verified};
@@ -137,11 +138,20 @@ impl Part {
     /// Adds a write to the batch, and its acknowledgement to what waits for the sync. Returns false without space.
     fn journal(&mut self, ticket: u64, key: &Key, entries: &[Entry]) -> bool {
         let Store { log, buffers, .. } = &*self.store;
+        let share = || UNWRITTEN_MAX.saturating_sub(log.pending_bytes()) / self.inboxes.slices.count();
         let batch_max = *self.batch_max.get_or_insert_with(|| {
-            let has_space = log.capacity() == Capacity::Ample && buffers.shortage().is_none();
-            if has_space { UNWRITTEN_MAX.saturating_sub(log.pending_bytes()) / self.inboxes.slices.count() } else { 0 }
+            if log.capacity() == Capacity::Ample && buffers.shortage().is_none() { share() } else { 0 }
         });
-        if self.batch.size() >= batch_max {
+        // On a full disk, the rest of the journal's segment takes what frees space.
+        let frees_space = || {
+            !Storage::is_hardened(key.table)
+                && entries.iter().all(|(name, value)| by_timestamp::is_deletion(name, value))
+                && log.reserve_share() > 0.0
+                && buffers.shortage().is_none()
+                && !buffers.lacks_space()
+                && self.batch.size() < share()
+        };
+        if self.batch.size() >= batch_max && !frees_space() {
             return false;
         }
         self.buffer.clear();
