@@ -14,7 +14,7 @@ import statistics
 import struct
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -65,10 +65,11 @@ class Table:
         self.insert = f"INSERT INTO {name} (p, c, v) VALUES (?, ?, ?)"
 
     @classmethod
-    async def create(cls, cluster: launcher.Cluster, name: str, factor: int = 3) -> Table:
+    async def create(cls, cluster: launcher.Cluster, name: str, factor: int = 3, mode: str = "full") -> Table:
         connection = await Connection.open(cluster.contact(1))
         await connection.query(f"CREATE KEYSPACE IF NOT EXISTS k {replication(factor)}")
-        await connection.query(f"CREATE TABLE {name} (p int, c int, v blob, PRIMARY KEY (p, c))")
+        columns = "p int, c int, v blob, PRIMARY KEY (p, c)"
+        await connection.query(f"CREATE TABLE {name} ({columns}) WITH transactional_mode = '{mode}'")
         return cls(connection, name)
 
     async def prepare(self, text: str) -> bytes:
@@ -137,19 +138,21 @@ async def wide(stack: ExitStack, args: argparse.Namespace) -> None:
 
 
 async def queue(stack: ExitStack, args: argparse.Namespace) -> None:
-    """One client inserts at the tail, reads the head and deletes it. Compares the last steps with the first."""
-    table = await Table.create(Cluster(stack, args.binary, args.port, args.memory_max), "k.queue")
-    await table.load([(0, c) for c in range(1000)])
-    heads = iter(range(1 << 30))
+    """One client inserts at the tail, reads the head and deletes up to it. Compares the last steps with the first."""
+    cluster = Cluster(stack, args.binary, args.port, args.memory_max)
 
-    async def step() -> None:
+    async def step(table: Table, heads: Iterator[int]) -> None:
         head = next(heads)
         await table.execute(table.insert, integer(0), integer(head + 1000), os.urandom(100))
-        assert await table.execute("SELECT v FROM k.queue WHERE p = 0 LIMIT 1") == 1
-        await table.execute("DELETE FROM k.queue WHERE p = 0 AND c = ?", integer(head))
+        assert await table.execute(f"SELECT v FROM {table.name} WHERE p = 0 LIMIT 1") == 1
+        await table.execute(f"DELETE FROM {table.name} WHERE p = 0 AND c <= ?", integer(head))
 
-    times = [await median_latency(4000, step) for _ in range(args.rounds)]
-    print("µs per step, for each 4,000 steps:", *(f"{value:.0f}" for value in times))
+    for kind, mode in (("transactional", "full"), ("quorum", "off")):
+        table = await Table.create(cluster, f"k.{kind}_queue", mode=mode)
+        await table.load([(0, c) for c in range(1000)])
+        next_step = partial(step, table, itertools.count())
+        times = [await median_latency(4000, next_step) for _ in range(args.rounds)]
+        print(f"{kind} table, µs per step, for each 4,000 steps:", *(f"{value:.0f}" for value in times))
 
 
 async def scan(stack: ExitStack, args: argparse.Namespace) -> None:
@@ -330,6 +333,32 @@ async def restart(_stack: ExitStack, args: argparse.Namespace) -> None:
             print(markdown.row(binary.name, *(f"{peak} MiB" for peak in peaks), took), flush=True)
 
 
+async def cached(_stack: ExitStack, args: argparse.Namespace) -> None:
+    """The resident memory that one node gains as its cache fills with 400,000 rows of 50 bytes."""
+    count = 400_000
+    print(markdown.head("Build", "Resident bytes for a row", "Counted bytes for a row"))
+    for binary in filter(None, (args.baseline, args.binary)):
+        with ExitStack() as own:
+            settings = '[rows]\nmemory_max = "1GiB"\ncheckpoint_period = "1s"'
+            cluster, _ = single_node(own, binary, args.port, settings)
+            table = await Table.create(cluster, "k.t", factor=1)
+            await table.load([(p, 0) for p in range(count)], lambda: os.urandom(42))
+            await asyncio.sleep(15)
+            # A new process has no free memory of the load to use again. The scan fills the cache of file blocks.
+            cluster.shut_down(1)
+            cluster.start_nodes(1, timeout=RESTART_TIMEOUT_S)
+            table = Table(await Connection.open(cluster.contact(1)), table.name)
+            await table.execute("SELECT count(*) FROM k.t")
+            before = kibibytes(cluster.running[1].pid, "RssAnon")
+            for p in range(count):
+                await table.execute("SELECT v FROM k.t WHERE p = ? AND c = 0", integer(p))
+            sizes = (
+                (kibibytes(cluster.running[1].pid, "RssAnon") - before) << 10,
+                cluster.metric(1, "accordd_row_bytes"),
+            )
+            print(markdown.row(binary.name, *(f"{size / count:.0f}" for size in sizes)), flush=True)
+
+
 async def bank(stack: ExitStack, args: argparse.Namespace) -> None:
     """The SimpleBank mix with cached data on --baseline and on the binary, in turns."""
     builds = enumerate((args.baseline or args.binary, args.binary))
@@ -391,7 +420,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=60, help="for each measurement of those two")
     parser.add_argument("--width", type=int, default=1, help="rows per partition, for `index`")
     parser.add_argument("--rounds", type=int, default=7)
-    comparisons = (updates, expiry, restart, bank, customers, capped, steady)
+    comparisons = (updates, expiry, restart, cached, bank, customers, capped, steady)
     run_experiment(parser, wide, queue, scan, index, vectors, large, *comparisons)
 
 
