@@ -9,8 +9,15 @@ const RESENT_WITHIN: i64 = 10_000_000;
 /// Apparent ages that differ by less count as equal.
 const JITTER: u64 = 500_000;
 
-/// Requests that seem about equally old for this long come from a slow clock. Delayed ones arrive together, with all ages.
+/// Requests that seem about equally old for this long come from a slow clock.
 const STEADY_FOR: i64 = 1_000_000;
+
+/// The ages of delayed requests fall while the node works them off. A fall by this much therefore ends a steady period.
+const FALL_MAX: i64 = 100_000;
+
+/// A clock that seems to have fallen back by more must be steady for as long. If its requests were only delayed, the replicas
+/// would take them for those of another host, and let them undo newer writes.
+const LARGE_STEP: i64 = 10_000_000;
 
 /// The apparent ages with which a request comes from a right clock.
 const PROMPT: Range<i64> = -(JITTER as i64)..2_000_000;
@@ -20,6 +27,15 @@ const PERIOD: i64 = 10_000_000;
 
 /// A request that seems to have taken longer may come from a clock that was set back.
 const DELAY_MAX: u64 = 100_000;
+
+/// A period in which a connection's requests have seemed about equally late.
+#[derive(Clone, Copy, Debug)]
+struct Steady {
+    since: i64,
+    /// The first and the least difference between arrival and timestamp.
+    first: i64,
+    least: i64,
+}
 
 /// The clock of the client of one connection.
 #[derive(Clone, Copy, Debug)]
@@ -31,8 +47,9 @@ pub struct DriverClock {
     is_known: bool,
     /// The node's time minus the client's.
     offset: i64,
-    /// Since when the requests have seemed about equally late, and the least offset that would explain it.
-    late: Option<(i64, i64)>,
+    /// The lowest `offset` since the last [`LARGE_STEP`], so that many small steps count as one.
+    lowest_offset: i64,
+    late: Option<Steady>,
     /// The number of the current [`PERIOD`].
     period: i64,
     /// The least difference between arrival and timestamp in the previous period and in the current one.
@@ -47,6 +64,7 @@ impl DriverClock {
             first_at: None,
             is_known: false,
             offset: 0,
+            lowest_offset: 0,
             late: None,
             period: 0,
             fastest: [i64::MAX; 2],
@@ -89,24 +107,37 @@ impl DriverClock {
         let now = now.0.cast_signed();
         let sample = now.saturating_sub(timestamp);
         let precedes_connection = timestamp.saturating_add(self.offset) < self.opened_at - RESENT_WITHIN;
-        if sample < self.offset || precedes_connection {
-            self.offset = sample;
+        if precedes_connection {
+            self.lowest_offset = sample;
         }
-        self.late = match self.late {
-            _ if sample == self.offset => None,
-            Some((since, least)) if sample.abs_diff(least) < JITTER && now - since < STEADY_FOR => {
-                Some((since, least.min(sample)))
-            }
-            Some((_, least)) if sample.abs_diff(least) < JITTER => {
-                self.offset = least.min(sample);
-                None
-            }
-            _ => Some((now, sample)),
-        };
+        if sample <= self.offset || precedes_connection {
+            self.offset = sample;
+            self.lowest_offset = self.lowest_offset.min(sample);
+            self.late = None;
+        } else {
+            self.follow_late(now, sample);
+        }
         let first_at = *self.first_at.get_or_insert(now);
         self.is_known |= PROMPT.contains(&sample) || now - first_at >= STEADY_FOR;
         let age = sample.abs_diff(self.offset);
         Micros(if self.is_known { age } else { age.max(now.abs_diff(self.opened_at - RESENT_WITHIN)) })
+    }
+
+    /// Raises the offset once the requests have seemed equally late for long enough.
+    fn follow_late(&mut self, now: i64, sample: i64) {
+        let goes_on =
+            |late: &Steady| sample > late.first.saturating_sub(FALL_MAX) && sample.abs_diff(late.least) < JITTER;
+        let mut late = self.late.take().filter(goes_on).unwrap_or(Steady { since: now, first: sample, least: sample });
+        late.least = late.least.min(sample);
+        let is_large = late.least.saturating_sub(self.lowest_offset) > LARGE_STEP;
+        if now - late.since < if is_large { LARGE_STEP } else { STEADY_FOR } {
+            self.late = Some(late);
+            return;
+        }
+        self.offset = late.least;
+        if is_large {
+            self.lowest_offset = late.least;
+        }
     }
 }
 
@@ -137,8 +168,30 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_steps_back_is_followed_after_a_second() {
-        assert_eq!(ages([(100, 100), (101, 41), (102, 42), (103, 43)]), [0, 60, 0, 0]);
+    fn a_clock_that_steps_back_is_followed_after_a_second_or_after_ten_if_the_step_is_large() {
+        assert_eq!(ages([(100, 100), (101, 96), (102, 97), (103, 98)]), [0, 5, 0, 0]);
+        assert_eq!(ages([(100, 100), (101, 41), (102, 42), (110, 50), (111, 51)]), [0, 60, 60, 60, 0]);
+    }
+
+    /// The age in ms of the last of 300 requests. They arrive every 100 ms, and their delay changes evenly.
+    fn last_age(first_delay: i64, change: i64) -> u64 {
+        let mut clock = DriverClock::new(Micros::from_secs(OPENED));
+        let age = |nth: i64| {
+            let now = Micros::from_secs(OPENED + 100) + Micros::from_millis(100 * nth.cast_unsigned());
+            clock.age(now, now.0.cast_signed() - (first_delay + nth * change) * 1000).0 / 1000
+        };
+        Vec::from_iter((0..300).map(age))[299]
+    }
+
+    #[test]
+    fn requests_that_a_node_works_off_slowly_stay_old() {
+        assert_eq!([-200, -20, -2].map(|change| last_age(90_000, change)), [30_200, 84_020, 89_402]);
+        assert_eq!(last_age(9000, -20), 3020);
+    }
+
+    #[test]
+    fn a_growing_delay_counts_as_a_slow_clock_for_at_most_a_large_step() {
+        assert!(last_age(5000, 40) >= 5000 + 299 * 40 - 10_000);
     }
 
     #[test]

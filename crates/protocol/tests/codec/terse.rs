@@ -47,7 +47,7 @@ fn messages_of_an_early_read() -> [Message; 3] {
 #[test]
 fn a_vote_keeps_its_doubts_in_each_form() {
     for (is_overtaken, may_be_attempt) in [(true, false), (false, true), (true, true)] {
-        let doubts = protocol::stamp::Doubts { is_overtaken, may_be_attempt };
+        let doubts = stamp::Doubts { is_overtaken, may_be_attempt };
         let vote = reply(ReplyVerb::PreAcceptOk(PreAcceptOk { doubts, ..PreAcceptOk::default() }));
         for bytes in [sent(&vote), encoded(&vote)] {
             assert_eq!(decode(&bytes).unwrap(), vote);

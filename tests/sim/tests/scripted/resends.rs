@@ -153,6 +153,26 @@ pub(crate) fn fast_clock_hides_no_delay_of_a_first_request() {
     script.finish();
 }
 
+/// Node 3 takes two seconds for the requests that have waited in it. The replicas have evicted the newer write meanwhile.
+#[test]
+fn slowly_read_backlog_is_not_taken_for_a_slow_clock() {
+    let mut script = Script::new(quiet());
+    let backlog = Vec::from_iter((0..50).map(|_| {
+        script.run_for(300);
+        let write = script.draft(Python, 0b1, Assigns);
+        script.send_attempt(write, 3)
+    }));
+    let newer = script.draft(Python, 0b1, Assigns);
+    assert_eq!(send(&mut script, newer, 1), None);
+    script.run_for(45_000);
+    for attempt in backlog {
+        let older = script.read_attempt(attempt);
+        script.run_for(40);
+        assert_eq!(objection_to(&mut script, older), Some(Objection::TooOld));
+    }
+    script.finish();
+}
+
 /// Node 3 is killed at each tick of the first attempt, and the driver resends at once or much later.
 #[test]
 pub(crate) fn resent_transfer_is_applied_once() {
