@@ -43,6 +43,10 @@ pub struct DriverClock {
     opened_at: i64,
     /// When the first request arrived.
     first_at: Option<i64>,
+    /// The arrival and the apparent age of the last request that seemed much younger than those before it.
+    last_fall: (i64, i64),
+    /// Whether the ages have once ceased to fall, so that the requests since then were not all delayed.
+    is_proven: bool,
     /// Whether `offset` can be trusted.
     is_known: bool,
     /// The node's time minus the client's.
@@ -62,6 +66,8 @@ impl DriverClock {
         Self {
             opened_at: now.0.cast_signed(),
             first_at: None,
+            last_fall: (now.0.cast_signed(), i64::MAX),
+            is_proven: false,
             is_known: false,
             offset: 0,
             lowest_offset: 0,
@@ -91,12 +97,10 @@ impl DriverClock {
 
     /// The highest age of a request that arrives at `now`, and has the likely `age`.
     ///
-    /// A clock that is ahead by just the delay of a connection's first requests looks like a right one. Delayed requests
-    /// arrive together, so only a request that came a while earlier rules that out.
+    /// A clock that is ahead by just the delay of a connection's first requests looks like a right one. Only a period in
+    /// which the ages do not fall rules that out.
     pub fn highest_age(&self, now: Micros, age: Micros) -> Micros {
-        let now = now.0.cast_signed();
-        let is_proven = self.first_at.is_some_and(|first_at| now - first_at >= STEADY_FOR);
-        if is_proven { age } else { age.max(Micros(now.abs_diff(self.opened_at))) }
+        if self.is_proven { age } else { age.max(Micros(now.0.cast_signed().abs_diff(self.opened_at))) }
     }
 
     /// The likely age of a request with this `timestamp` that arrives at `now`.
@@ -117,6 +121,10 @@ impl DriverClock {
         } else {
             self.follow_late(now, sample);
         }
+        if sample <= self.last_fall.1.saturating_sub(FALL_MAX) {
+            self.last_fall = (now, sample);
+        }
+        self.is_proven |= now - self.last_fall.0 >= STEADY_FOR;
         let first_at = *self.first_at.get_or_insert(now);
         self.is_known |= PROMPT.contains(&sample) || now - first_at >= STEADY_FOR;
         let age = sample.abs_diff(self.offset);
@@ -213,6 +221,16 @@ mod tests {
             clock.highest_age(now, age).0 / 1_000_000
         };
         assert_eq!([90, 90, 91].map(highest), [90, 90, 0]);
+    }
+
+    #[test]
+    fn a_slowly_read_backlog_proves_no_clock() {
+        let mut clock = DriverClock::new(Micros::from_secs(OPENED));
+        for second in 0..5 {
+            let now = Micros::from_secs(OPENED + 90 + second);
+            let age = clock.age(now, Micros::from_secs(OPENED + 90 + 2 * second).0.cast_signed());
+            assert_eq!(clock.highest_age(now, age), Micros::from_secs(90 + second));
+        }
     }
 
     #[test]
