@@ -233,6 +233,8 @@ async fn fill_and_remove(mode: &str, (journal, metric): (&str, &str), removals: 
     let mut processes = Processes::prepare_with(&format!("rows-relief-{mode}"), 1, |config| {
         config.rows.checkpoint_period = Duration::from_secs(1);
         config.timeouts.client_deadline = Duration::from_secs(2);
+        // A node that has a quorum table from its first second on purges it only after a repair.
+        config.quorum.repair_period = Duration::from_secs(1);
     });
     shrink_segments(&processes);
     let _disk = SmallDisk::mount(&processes.data_dir(0), "200m");
@@ -251,7 +253,8 @@ async fn fill_and_remove(mode: &str, (journal, metric): (&str, &str), removals: 
         let mut refusals = 0;
         while refusals < 20 {
             if let Err(error) = insert(rows).await {
-                assert!(error.to_string().contains("takes no writes"), "{error}");
+                let refusal = if mode == "off" { "0 of the 1 replicas" } else { "takes no writes" };
+                assert!(error.to_string().contains(refusal), "{error}");
                 processes.wait_until(is_compacted).await;
                 refusals += 1;
                 sleep(Duration::from_millis(100)).await;
