@@ -208,7 +208,6 @@ impl RecentWrites {
             return Ok(Doubts::default());
         }
         self.doubt_attempt(chain, stamp, (partition, touches), (known_at(partition), own), now)
-            .map_err(Obstacle::Objection)
     }
 
     /// Compares a write with the other writes of its client to the partition.

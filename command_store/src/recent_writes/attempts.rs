@@ -18,7 +18,7 @@
 //! - Otherwise a late vote could move the attempt behind a write that no voter has seen, so the coordinator tries again. It
 //!   does so only once, unless a voter has seen such a write, because a write to a busy partition may never get its id.
 
-use super::{Chain, Outcome, RecentWrites, Record};
+use super::{Chain, Obstacle, Outcome, RecentWrites, Record};
 use crate::cfk::{Entry, EntryStatus};
 use protocol::stamp::{Change, Doubts, Objection, Stamp, Touch, Touches};
 use protocol::{Micros, TxnId, TxnKind};
@@ -44,6 +44,11 @@ fn is_idempotent(stamp: &Stamp, touches: &[u8]) -> bool {
 }
 
 impl Record {
+    /// Whether this record or an earlier one of its chain may be an attempt of the same write as `stamp`.
+    fn is_near(&self, stamp: &Stamp) -> bool {
+        self.newest >= stamp.timestamp.saturating_sub_unsigned(SPECULATION_MAX.0)
+    }
+
     fn overlaps<'a>(&'a self, touches: &Touches<'a>) -> bool {
         Touch::all(&self.touches).any(|own| touches.overlapping(&own).next().is_some())
     }
@@ -52,8 +57,7 @@ impl Record {
 impl RecentWrites {
     /// The records of `chain` that may be attempts of the same write as `stamp`, by their timestamps. Newest first.
     fn near(&self, chain: &Chain, stamp: &Stamp) -> impl Iterator<Item = &Record> {
-        let since = stamp.timestamp.saturating_sub_unsigned(SPECULATION_MAX.0);
-        self.walk(chain).map(|(_, record)| record).take_while(move |record| record.newest >= since)
+        self.walk(chain).map(|(_, record)| record).take_while(|record| record.is_near(stamp))
     }
 
     /// Whether the write looks like a speculative attempt with a timestamp of its own, and another attempt was applied a
@@ -98,15 +102,25 @@ impl RecentWrites {
         self.near(chain, stamp).find(|record| record.digest == stamp.digest && record.outcome != Outcome::NoEffect)
     }
 
-    /// Whether an equal write may have been in flight with this one.
-    fn may_be_attempt(&self, chain: &Chain, stamp: &Stamp) -> bool {
-        let effective = || self.near(chain, stamp).filter(|record| record.outcome != Outcome::NoEffect);
-        let was_in_flight = |record: &Record| {
-            record.outcome == Outcome::Unfinished
-                || stamp.timestamp <= record.timestamp.saturating_add_unsigned(record.took.0 + ATTEMPT_DELAY_MAX)
-        };
-        effective().nth(BUSY_ABOVE).is_none()
-            && effective().any(|record| record.digest == stamp.digest && was_in_flight(record))
+    /// Whether an equal write that has finished may have been in flight with this one. Fails if one is unfinished, because
+    /// attempts that doubt each other would all begin again, without end. Earlier members of its bundle are answered with it.
+    fn may_be_attempt(&self, chain: &Chain, stamp: &Stamp, own: u64) -> Result<bool, Obstacle> {
+        if self.near(chain, stamp).filter(|record| record.outcome != Outcome::NoEffect).nth(BUSY_ABOVE).is_some() {
+            return Ok(false);
+        }
+        let mut was_in_flight = false;
+        let near = self.walk(chain).take_while(|(_, record)| record.is_near(stamp));
+        for (number, record) in near.filter(|(number, record)| *number < own && record.digest == stamp.digest) {
+            match record.outcome {
+                Outcome::NoEffect => {}
+                Outcome::Unfinished => return Err(self.awaiting(number)),
+                Outcome::MaybeApplied | Outcome::Applied => {
+                    let answered_by = record.timestamp.saturating_add_unsigned(record.took.0 + ATTEMPT_DELAY_MAX);
+                    was_in_flight |= stamp.timestamp <= answered_by;
+                }
+            }
+        }
+        Ok(was_in_flight)
     }
 
     /// Objects to a write that equals an earlier one, if another client's write has overtaken it. The store knows the
@@ -118,7 +132,7 @@ impl RecentWrites {
         (partition, touches): (u64, &[u8]),
         (known, own): (&[Entry], u64),
         now: Micros,
-    ) -> Result<Doubts, Objection> {
+    ) -> Result<Doubts, Obstacle> {
         let sent_at = Micros(stamp.sent_at);
         let is_confirmable = stamp.flags & Stamp::CONFIRMABLE != 0;
         let is_checked = is_confirmable || now - sent_at > UNCONFIRMED_AGE_MAX;
@@ -152,8 +166,9 @@ impl RecentWrites {
         let is_overtaken = later.iter().any(has_overtaken) || at_partition(own..self.end()).any(would_be_undone);
         let doubts = Doubts { is_overtaken, may_be_attempt: false };
         let Some(chain) = chain else { return Ok(doubts) };
+        let may_be_attempt = self.may_be_attempt(chain, stamp, own)?;
         if !is_overtaken {
-            return Ok(Doubts { may_be_attempt: self.may_be_attempt(chain, stamp), ..doubts });
+            return Ok(Doubts { may_be_attempt, ..doubts });
         }
         // An error needs better evidence than a repetition does, which also covers the writes of other threads in between.
         let other = if is_confirmable {
@@ -161,13 +176,13 @@ impl RecentWrites {
         } else {
             self.last_equal(chain, stamp, &touches).next()
         };
-        match other {
-            None => Ok(doubts),
-            Some(_) if is_confirmable => Err(Objection::Unconfirmed),
+        let Some(other) = other else { return Ok(doubts) };
+        Err(Obstacle::Objection(match other.outcome {
+            _ if is_confirmable => Objection::Unconfirmed,
             // Its coordinator may have answered already. This write's coordinator tries again.
-            Some(Record { outcome: Outcome::Unfinished, .. }) => Err(Objection::Unfinished),
-            Some(_) => Err(Objection::Repeated),
-        }
+            Outcome::Unfinished => Objection::Unfinished,
+            _ => Objection::Repeated,
+        }))
     }
 
     /// The doubts about the writes of the unfinished transaction `id`. All apply if its records may be lost.

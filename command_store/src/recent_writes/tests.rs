@@ -211,7 +211,17 @@ fn an_overtaken_attempt_waits_for_the_outcome_of_the_other() {
     let mut key = cfk::CommandsForKey::default();
     key.add_transitive(id(START + 20_000));
     let answer = recent.admit(id(2), &[(0, attempt(5))], |_| true, |_| key.entries(), Micros(START + 40_000));
-    assert_eq!(answer, Err(Obstacle::Objection(Objection::Unfinished)));
+    assert_eq!(answer, Err(Obstacle::Awaits(id(1))));
+}
+
+#[test]
+fn an_attempt_waits_for_an_unfinished_one_outside_its_bundle() {
+    let attempt =
+        |millis| Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS | Stamp::CONFIRMABLE) };
+    let mut recent = RecentWrites::default();
+    assert_eq!(admit(&mut recent, 1, 1, &[attempt(0), attempt(1)]), Ok(()));
+    assert_eq!(recent.doubts(id(1)), Doubts::default());
+    assert_eq!(admit(&mut recent, 2, 5, &[attempt(5)]), Err(Obstacle::Awaits(id(1))));
 }
 
 #[test]

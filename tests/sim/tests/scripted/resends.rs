@@ -209,8 +209,12 @@ pub(crate) fn restarted_replicas_refuse_an_attempt_from_before() {
         }
         rule(&mut script, |m| hold_if(m.to == 3));
         assert_eq!(send(&mut script, transfer, 1), Some(Objection::TooOld));
-        // The node needs a second to learn a wrong clock.
-        script.run_for(if clock_error == 0 { 0 } else { 1000 });
+        // To learn a wrong clock, the node needs two requests that are a second apart and were not delayed.
+        if clock_error != 0 {
+            let probe = script.draft(Python, 0b10, Adjusts);
+            send(&mut script, probe, 1);
+            script.run_for(1000);
+        }
         let next = script.draft(Python, 0b1, Adjusts);
         assert_eq!(send(&mut script, next, 1), None);
         script.finish();
