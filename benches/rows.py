@@ -334,8 +334,15 @@ async def restart(_stack: ExitStack, args: argparse.Namespace) -> None:
 
 
 async def cached(_stack: ExitStack, args: argparse.Namespace) -> None:
-    """The resident memory that one node gains as its cache fills with 400,000 rows of 50 bytes."""
-    count = 400_000
+    """The resident memory that one node gains as its cache fills with 200,000 rows of 50 bytes."""
+    count = 200_000
+
+    async def read(cluster: launcher.Cluster, keys: Iterator[int]) -> None:
+        # A read of several partitions is a transaction, whose state would count too.
+        table = Table(await Connection.open(cluster.contact(1)), "k.t")
+        for p in keys:
+            assert await table.execute("SELECT v FROM k.t WHERE p = ? AND c = 0", integer(p)) == 1
+
     print(markdown.head("Build", "Resident bytes for a row", "Counted bytes for a row"))
     for binary in filter(None, (args.baseline, args.binary)):
         with ExitStack() as own:
@@ -350,8 +357,8 @@ async def cached(_stack: ExitStack, args: argparse.Namespace) -> None:
             table = Table(await Connection.open(cluster.contact(1)), table.name)
             await table.execute("SELECT count(*) FROM k.t")
             before = kibibytes(cluster.running[1].pid, "RssAnon")
-            for p in range(count):
-                await table.execute("SELECT v FROM k.t WHERE p = ? AND c = 0", integer(p))
+            keys = iter(range(count))
+            await asyncio.gather(*(read(cluster, keys) for _ in range(32)))
             sizes = (
                 (kibibytes(cluster.running[1].pid, "RssAnon") - before) << 10,
                 cluster.metric(1, "accordd_row_bytes"),
