@@ -225,6 +225,8 @@ pub enum Mutant {
     LeaseCountsFromReceipt,
     /// DDL is acknowledged while a node that is down may still have a lease on the old schema.
     LeasesNotAwaited,
+    /// A node renews the lease of a peer that does not hear it, and so never learns a new schema.
+    DeafNodeKeepsLease,
     /// DROP and TRUNCATE are acknowledged before the replicas know of them.
     DropNotAwaited,
     /// Feed: a replica goes on voting for the times that it has reported as resolved.
@@ -309,7 +311,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 150] = [
+    pub const ALL: [Self; 151] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -420,6 +422,7 @@ impl Mutant {
         Self::LossUnmarked,
         Self::LeaseCountsFromReceipt,
         Self::LeasesNotAwaited,
+        Self::DeafNodeKeepsLease,
         Self::DropNotAwaited,
         Self::FeedClosesNothing,
         Self::FeedPassesUnfinished,

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 60] = [
+const ONLY_SCRIPTED: [Mutant; 61] = [
     Mutant::OvertakenAttemptVotedFast,
     Mutant::DoubtedAttemptExecutesLater,
     Mutant::OvertakenAttemptAdmitted,
@@ -54,6 +54,7 @@ const ONLY_SCRIPTED: [Mutant; 60] = [
     Mutant::LossUnmarked,
     Mutant::LeaseCountsFromReceipt,
     Mutant::LeasesNotAwaited,
+    Mutant::DeafNodeKeepsLease,
     Mutant::DropNotAwaited,
     Mutant::EarlyReadMissesCollected,
     Mutant::VoterReadsBeforeApplying,

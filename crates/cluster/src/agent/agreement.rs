@@ -1,6 +1,7 @@
 //! Decides when a DDL statement may be acknowledged.
 //!
-//! Every node that is up and votes must have the schema, and the leases of the others must have ended (see `lease.rs`).
+//! Every node that votes and that this one [reaches](super::reach) must have the schema, and the leases of the others must
+//! have ended (see `lease.rs`).
 //!
 //! After a DROP or TRUNCATE, enough replicas of each shard of the table must have the schema that no quorum can form
 //! without one of them, and their transactions on the table must have finished. The drop
@@ -109,7 +110,7 @@ impl Agreement {
         self.drops.pending.push_back(PendingDrop { after: old.version, version: new.version, keyspaces });
     }
 
-    /// `up` has the statuses of the nodes that are up.
+    /// `up` has the statuses of the nodes that this one reaches.
     pub(super) fn answer(
         &mut self,
         now: Micros,

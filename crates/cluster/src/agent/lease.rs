@@ -9,6 +9,8 @@
 //! - A node trusts its schema while it has leases from a quorum of the schema's replicas.
 //! - A DDL statement is acknowledged once a quorum of those replicas has no running lease on an older schema. The two
 //!   quorums intersect. It also suffices that every member uses the new schema, unless a former one may hold a lease.
+//! - A node grants no lease to a peer which reports that it does not hear this node. Such a peer may never learn the new
+//!   schema, and would hold up DDL for ever. Withholding an echo is always safe, because the network may lose it too.
 //!
 //! This needs monotonic clocks that keep running while a process is stopped, but no synchronized ones.
 
@@ -148,9 +150,9 @@ impl<H: Hooks> Agent<H> {
         self.reached_by_quorum(|node| lease_of(node).oldest_in_use).max(at_all_members.unwrap_or_default())
     }
 
-    /// Whether a DDL statement may be waiting to hear that the lease of a member that is down has ended.
-    pub(super) fn has_lease_news(&self, now: Micros, up: &BTreeMap<NodeId, Status>) -> bool {
-        self.cluster.metadata.nodes().any(|(node, _)| !up.contains_key(&node))
+    /// Whether a DDL statement may be waiting to hear that the lease of an unreached member has ended.
+    pub(super) fn has_lease_news(&self, now: Micros, reached: &BTreeMap<NodeId, Status>) -> bool {
+        self.cluster.metadata.nodes().any(|(node, _)| !reached.contains_key(&node))
             && self.own_lease(now).oldest_in_use != self.leases.announced
     }
 
@@ -164,8 +166,11 @@ impl<H: Hooks> Agent<H> {
         self.leases.stamps.push_back((lease.stamp, now.mono));
         for node in to.iter() {
             let peer = self.leases.peers.entry(node).or_default();
-            peer.granted_until = peer.asked_until;
-            let echo = peer.last.map(|last| last.stamp);
+            let mut echo = None;
+            if !self.reach.is_deaf_to(node, self.config.node) || self.hooks.mutant(Mutant::DeafNodeKeepsLease) {
+                peer.granted_until = peer.asked_until;
+                echo = peer.last.map(|last| last.stamp);
+            }
             let heartbeat = Message::Heartbeat(status, Lease { echo, ..lease });
             self.out.push(super::Effect::Send(NodeSet::from_iter([node]), heartbeat));
         }

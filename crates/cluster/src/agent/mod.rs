@@ -272,10 +272,9 @@ impl<H: Hooks> Agent<H> {
         let reached = self.follow_links(now);
         self.watch(now, &reached);
         self.propose(now, clock, &reached);
-        let up = self.statuses(now);
         let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
         let versions = Versions { published: self.published, in_use: self.schema_in_use(now.mono) };
-        self.agreement.answer(now.mono, (&self.cluster, versions), &up, awaits_drops, &mut self.out);
+        self.agreement.answer(now.mono, (&self.cluster, versions), &reached, awaits_drops, &mut self.out);
         self.saved_drops.save(now.mono, self.agreement.drops(), &mut self.out);
         let status = self.status(now).for_sending();
         let last = self.announced;
@@ -283,7 +282,7 @@ impl<H: Hooks> Agent<H> {
         let StoreReport { gc_before, supported, .. } = last.stores;
         let stores = StoreReport { gc_before, supported, ..status.stores };
         let steady = Status { stores, streaming: last.streaming, work: last.work, rejoin: last.rejoin, ..status };
-        if now.mono >= self.announce_at || last != steady || self.has_lease_news(now.mono, &up) {
+        if now.mono >= self.announce_at || last != steady || self.has_lease_news(now.mono, &reached) {
             self.announced = status;
             self.announce_at = now.mono + self.config.heartbeat;
             let peers = self.cluster.metadata.nodes().map(|(node, _)| node).filter(|node| *node != self.config.node);
@@ -310,7 +309,7 @@ impl<H: Hooks> Agent<H> {
                 self.distances_due = now.mono;
             }
             Input::Message(from, Message::Distances(distances)) => drop(self.distances.insert(from, distances)),
-            Input::Message(from, Message::Links(links)) => self.reach.on_report(from, links, now.mono),
+            Input::Message(from, Message::Links(links)) => self.on_links(now.mono, from, links),
             Input::Message(from, Message::Fetch(register, above)) => self.serve(from, register, above),
             Input::Message(_, Message::Value(register, value)) | Input::Written(register, value) => {
                 self.learn(register, value)

@@ -33,8 +33,9 @@ pub(super) struct Reach {
 }
 
 impl Reach {
-    pub(super) fn on_report(&mut self, from: NodeId, links: Links, now: Micros) {
-        self.reports.insert(from, (links, now));
+    /// Whether `peer` reports that it gets no status from `node`.
+    pub(super) fn is_deaf_to(&self, peer: NodeId, node: NodeId) -> bool {
+        self.reports.get(&peer).is_some_and(|(links, _)| links.silent.contains(node))
     }
 
     fn is_unreached_by(&self, peer: NodeId, node: NodeId) -> bool {
@@ -43,6 +44,14 @@ impl Reach {
 }
 
 impl<H: Hooks> Agent<H> {
+    pub(super) fn on_links(&mut self, now: Micros, from: NodeId, links: Links) {
+        if self.reach.is_deaf_to(from, self.config.node) && !links.silent.contains(self.config.node) {
+            // The peer makes its clients wait until it has a lease again.
+            self.announce_at = now;
+        }
+        self.reach.reports.insert(from, (links, now));
+    }
+
     /// Call it in every step. Returns the statuses of the nodes that this one reaches, including its own.
     pub(super) fn follow_links(&mut self, now: Now) -> BTreeMap<NodeId, Status> {
         let mut statuses = self.statuses(now);
@@ -55,7 +64,7 @@ impl<H: Hooks> Agent<H> {
         let reach = &mut self.reach;
         reach.reports.retain(|_, (_, at)| now.mono < *at + timeout);
         let silent = members.without(&statuses.keys().copied().collect());
-        statuses.retain(|peer, _| reach.reports.get(peer).is_none_or(|(links, _)| !links.silent.contains(node)));
+        statuses.retain(|peer, _| !reach.is_deaf_to(*peer, node));
         let reached: NodeSet = statuses.keys().copied().collect();
         let own = Links { silent, unreached: members.without(&reached) };
 

@@ -17,6 +17,9 @@ pub(super) const RESUME_TICKS_MAX: u64 = 30_000;
 /// Ticks for which cuts stay after all has resumed. Two nodes that undid each other's changes would make about ten by then.
 const CUT_TICKS: u64 = 2000;
 
+/// Ticks after which a DDL statement is repeated. A silence is noticed, and a lease ends, within that time.
+const DDL_TICKS: u64 = 1000;
+
 /// The most epochs that adapt electorates to one matrix of cuts, and to what the storm has left.
 const ADAPTATIONS_MAX: usize = 4;
 
@@ -196,6 +199,7 @@ impl World<'_> {
             }
         };
         resumes(self, "the electorates", &|world, _| world.has_adapted(region));
+        resumes(self, "a change of the schema", &|world, node| world.changes_schema(node));
         let now = self.latest_reading();
         if self.capture.is_some() {
             // A change of mode waits for the region, and no backup has all tables until it has ended.
@@ -233,6 +237,17 @@ impl World<'_> {
             |shard: &Shard| !shard.is_electing() && feed::coverage::suffices(shard, keys, &present, &NoHooks);
         let is_needed = |shard: &&Shard| !shard.is_closed && Some(shard.range.group) != self.changes.home;
         cluster.topology.shards().iter().filter(is_needed).all(has_adapted)
+    }
+
+    /// Whether a DDL statement through `node` is acknowledged in time.
+    fn changes_schema(&mut self, node: NodeId) -> bool {
+        let before = self.newest_schema().version;
+        self.run_ddl(node, &format!("ALTER TABLE lists.cells WITH comment = '{before}'"));
+        let end = self.time + DDL_TICKS * TICK;
+        while self.changes.leased_version <= before && self.time < end {
+            self.run_until(self.time + POLL_TICKS * TICK);
+        }
+        self.changes.leased_version > before
     }
 
     fn takes_fast_path(&mut self, node: NodeId) -> bool {

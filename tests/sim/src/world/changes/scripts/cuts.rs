@@ -38,6 +38,12 @@ fn one_cut_link_of_three_replicas_takes_no_epoch() {
 }
 
 #[test]
+fn the_schema_changes_beside_a_region_that_sends_but_receives_nothing() {
+    let script = |mutant| outlast(3, Cuts(0b001_100), mutant).map(drop);
+    check(script, &[(Mutant::DeafNodeKeepsLease, "it waits for a change of the schema")]);
+}
+
+#[test]
 fn five_replicas_settle_after_a_few_epochs_under_each_cut_link() {
     for cuts in [EAST_WEST, Cuts(0b010_010), Cuts(0b100_100), Cuts(0b000_001), Cuts(0b011_000)] {
         let epochs = outlast(5, cuts, None);
