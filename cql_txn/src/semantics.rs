@@ -243,17 +243,20 @@ impl Semantics for CqlSemantics {
     }
 }
 
-/// The encoded plan of a body, without its request id or term; `None` if the body is of another kind.
-/// Whether all writes of `body` delete rows or partitions.
+/// Whether all writes of `body` delete rows or partitions. The changes that follow in views do not count.
 pub fn only_deletes(body: &Blob) -> bool {
     if let Some(bundle) = Bundle::open(body) {
         return bundle.bodies().all(only_deletes);
     }
-    let plan = plan_bytes(body).and_then(|plan| Plan::decode(plan, body.version));
+    let is_program = BodyKind::of(body) == Some(BodyKind::Program);
+    let bodies = if is_program { program::plans(body) } else { vec![body.clone()] };
+    let plans = Vec::from_iter(bodies.iter().filter_map(decode_plan));
+    let mut writes = plans.iter().flat_map(|plan| &plan.steps.writes).peekable();
     let adds_data = |write: &PlanWrite<'_>| matches!(write.kind, WriteKind::Insert | WriteKind::Update);
-    plan.is_some_and(|plan| !plan.steps.writes.is_empty() && !plan.steps.writes.iter().any(adds_data))
+    writes.peek().is_some() && !writes.any(adds_data)
 }
 
+/// The encoded plan of a body, without its request id or term; `None` if the body is of another kind.
 fn plan_bytes(body: &Blob) -> Option<&[u8]> {
     match BodyKind::of(body)? {
         BodyKind::Plan => Some(&body.bytes),

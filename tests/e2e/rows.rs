@@ -217,7 +217,12 @@ async fn deleted_values_leave_all_files_of_an_idle_node() {
 #[tokio::test]
 #[ignore = "needs Linux and permission to mount a tmpfs"]
 async fn rows_that_fill_the_disk_can_be_deleted_truncated_and_dropped() {
-    let removals = [("a", "DELETE FROM k.a WHERE p = 1"), ("b", "TRUNCATE k.b"), ("c", "DROP TABLE k.c")];
+    let removals = [
+        ("a", "DELETE FROM k.a WHERE p = 1"),
+        ("b", "TRUNCATE k.b"),
+        ("c", "DROP TABLE k.c"),
+        ("viewed", "DELETE FROM k.viewed WHERE p = 1"),
+    ];
     fill_and_remove("full", ("journal", "accordd_row_file_bytes"), &removals).await;
 }
 
@@ -246,6 +251,10 @@ async fn fill_and_remove(mode: &str, (journal, metric): (&str, &str), removals: 
     for (table, removal) in removals {
         let columns = "p int, c int, v blob, PRIMARY KEY (p, c)";
         ok(&connection, &format!("CREATE TABLE k.{table} ({columns}) WITH transactional_mode = '{mode}'")).await;
+        if *table == "viewed" {
+            let rows = "SELECT c, p FROM k.viewed WHERE c IS NOT NULL AND p IS NOT NULL";
+            ok(&connection, &format!("CREATE MATERIALIZED VIEW k.by_c AS {rows} PRIMARY KEY (c, p)")).await;
+        }
         let text = format!("INSERT INTO k.{table} (p, c, v) VALUES (1, ?, ?)");
         let insert = async |row| run(&connection, &text, &[int(row), bytes(&value(row))]).await;
         // A refusal counts only once the journal has deleted its old segments.
