@@ -257,6 +257,8 @@ fn add_rows(list: &mut List, snapshot: &Snapshot) {
     list.gauge("accordd_row_file_bytes", files.file_bytes, "size of the row files");
     list.gauge("accordd_row_files", files.files as u64, "row files");
     list.gauge("accordd_row_index_bytes", files.index_bytes, "memory of the row files' top-level indexes and filters");
+    let since_erasure = if files.files == 0 { 0 } else { files.since_erasure.as_secs() };
+    list.gauge("accordd_row_erasure_age_seconds", since_erasure, "time since the row files lost all purged values");
     list.counter(
         "accordd_row_scrubbed_bytes_total",
         files.scrubbed_bytes,

@@ -1,8 +1,9 @@
 //! The thread that merges table files, deletes those of dropped tables, builds their filters and runs the scrub.
 //!
 //! A small tree sheds its garbage in one merge. A large one does so [file by file](super::reclaim), between other merges.
+//! Both are merged as a whole once in each erase period.
 
-use super::levels::{RUNS, merge_levels};
+use super::levels::{LAST_LEVEL_FACTOR, LEVEL_FILES, RUNS, merge_down, merge_levels};
 use super::partition_filter;
 use super::reclaim::Reclaimer;
 use super::scrub::Scrub;
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 /// Interval between checks for work while nothing is written.
 const IDLE: Duration = Duration::from_secs(1);
@@ -34,6 +35,9 @@ const KEY_OVERHEAD: u64 = 12;
 
 /// A tree is small if it has at most the size of this many tables. A leveled merge is rarely larger.
 const SMALL_TREE_TABLES: u64 = 64;
+
+/// No tree above the size of this many tables is erased. It needs larger files than a merge of whole levels writes.
+const ERASED_TREE_TABLES: u64 = LAST_LEVEL_FACTOR * LEVEL_FILES;
 
 /// A leveled merge usually takes at most this many files.
 const MERGE_FILES: u64 = 12;
@@ -86,17 +90,12 @@ pub(crate) struct Compactor {
     cleared: BTreeSet<TableId>,
     /// What the last full merge left of the estimated garbage, which is the error of the estimate.
     residue: u64,
-    /// No file holds a value that was replaced before this time.
-    erased_at: SystemTime,
 }
 
 impl Compactor {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         let scrub = Scrub::new(shared.options.scrub_period);
-        // A restart must not postpone the next erasure.
-        let oldest = shared.tree.current().tables.iter().map(|file| *file.metadata.created_at).min();
-        let erased_at = oldest.map_or_else(SystemTime::now, |nanos| UNIX_EPOCH + Duration::from_nanos_u128(nanos));
-        Self { shared, scrub, reclaimer: Reclaimer::default(), cleared: BTreeSet::new(), residue: 0, erased_at }
+        Self { shared, scrub, reclaimer: Reclaimer::default(), cleared: BTreeSet::new(), residue: 0 }
     }
 
     pub(crate) fn run(mut self, wake: &Receiver<()>) {
@@ -131,9 +130,10 @@ impl Compactor {
         let size = version.tables.size();
         let now = SystemTime::now();
         // If the clock was set back, the age is unknown.
-        let is_old = now.duration_since(self.erased_at).ok().is_none_or(|age| age >= self.shared.options.erase_period);
-        let wants_full_merge =
-            self.is_small(&version) && ((is_old && size > 0) || version.has_much_garbage(self.residue));
+        let age = now.duration_since(*lock(&self.shared.erased_at));
+        let is_old = age.ok().is_none_or(|age| age >= self.shared.options.erase_period);
+        let is_small = self.is_small(&version);
+        let wants_full_merge = (is_old && size > 0) || (is_small && version.has_much_garbage(self.residue));
         let live_size = version.live_size();
         let merge_space = version.merge_space(tree.table_bytes);
         let summary = Arc::clone(&version.summary);
@@ -146,9 +146,17 @@ impl Compactor {
             }
             return Ok(self.cleared.insert(table));
         }
-        if wants_full_merge && self.shared.can_merge(live_size) {
-            merge_all(tree)?;
-            self.erased_at = now;
+        // The journal refuses writes once only the space for a leveled merge is left, so a long merge stays clear of that.
+        let margin = if is_small { 0 } else { 2 * merge_space };
+        let may_merge_all = size <= ERASED_TREE_TABLES * tree.table_bytes && self.shared.can_merge(live_size + margin);
+        if wants_full_merge && may_merge_all {
+            if is_small {
+                merge_all(tree)?;
+            } else {
+                self.shared.is_merging_runs.store(true, Ordering::Relaxed);
+                merge_down(tree)?;
+            }
+            *lock(&self.shared.erased_at) = now;
             lock(&self.shared.erased).extend(&summary.dropped);
             self.residue = if tree.new_runs() == 0 { tree.current().garbage() } else { 0 };
             return Ok(true);

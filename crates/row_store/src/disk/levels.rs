@@ -15,7 +15,7 @@
 
 use super::tree::Tree;
 use crate::Error;
-use lsm_tree::compaction::Leveled;
+use lsm_tree::compaction::{Leveled, MoveDown, PullDown};
 use lsm_tree::{AbstractTree, SeqNo};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,7 +44,7 @@ pub(crate) const BLOCK_BYTES: [u32; 7] = [4 << 10, 4 << 10, 4 << 10, 4 << 10, 16
 /// A merge writes files of at least their level's size divided by this. The last level is never the upper one of a merge, so
 /// it may have `LAST_LEVEL_FACTOR` times as many.
 pub(crate) const LEVEL_FILES: u64 = 512;
-const LAST_LEVEL_FACTOR: u64 = 4;
+pub(crate) const LAST_LEVEL_FACTOR: u64 = 4;
 
 /// In a level that has shrunk, the target size stays at least that of the largest file divided by this. lsm-tree would
 /// otherwise find no merge, because it takes at most 50 times the target size from the lower level.
@@ -65,20 +65,60 @@ const POLL: Duration = Duration::from_millis(20);
 /// needed.
 pub(crate) fn merge_levels(tree: &Tree) -> Result<bool, Error> {
     let top = top_level(tree);
-    let (is_running, running) = mpsc::channel();
-    let has_merged = thread::scope(|scope| {
-        let builder = thread::Builder::new().name("rows-merger".to_owned());
-        // If the thread cannot start, level 0 only waits longer.
-        let second = builder.spawn_scoped(scope, move || merge_top_while(tree, top, &running)).ok();
-        let merged = merge_fullest(tree, top);
-        drop(is_running);
-        // A panic has already been reported.
-        second.and_then(|second| second.join().ok()).transpose().and(merged)
-    })?;
+    let has_merged = with_second_thread(|| merge_fullest(tree, top), |running| merge_top_while(tree, top, running))?;
     // lsm-tree does nothing at all if it cannot merge the level that exceeds its size most.
     let is_top_turn = !has_merged || tree.control.steps.fetch_add(1, Ordering::Relaxed).is_multiple_of(TOP_TURN);
     let has_merged_top = is_top_turn && tree.new_runs() >= RUNS_URGENT && merge_once(tree, TOP_ONLY)?;
     Ok(has_merged || has_merged_top)
+}
+
+/// Merges all that the tree has now into its last level, one whole level at a time. Unlike lsm-tree's full merge, that lets
+/// the second thread merge new runs meanwhile. It puts them into level 1, which is then empty and above the running merge.
+pub(crate) fn merge_down(tree: &Tree) -> Result<(), Error> {
+    let has_files = |level: usize| tree.lsm.level_table_count(level) > Some(0);
+    // Level 0 must not be part of the last merge, which is the longest.
+    let levels = Vec::from_iter((0..=LAST_LEVEL).filter(|level| matches!(level, 0 | 5 | 6) || has_files(*level)));
+    for &[upper, lower] in levels.array_windows() {
+        if !has_files(upper) && !has_files(lower) {
+            continue;
+        }
+        let merge_new_runs = |running: &Receiver<()>| {
+            while upper > 1 && running.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
+                if tree.new_runs() >= RUNS.into() {
+                    pull_down(tree, 0, 1)?;
+                }
+            }
+            Ok(())
+        };
+        with_second_thread(|| pull_down(tree, upper, lower), merge_new_runs)?;
+    }
+    if has_files(1) {
+        // As the top, level 1 would give the tree more levels than its size calls for.
+        tree.compact(false, |lsm| lsm.compact(Arc::new(MoveDown(1, LAST_LEVEL as u8 - 1)), SeqNo::MAX))?;
+    }
+    Ok(())
+}
+
+/// Merges two levels into the lower one. The levels between them must be empty.
+fn pull_down(tree: &Tree, upper: usize, lower: usize) -> Result<bool, Error> {
+    tree.compact(false, |lsm| lsm.compact(Arc::new(PullDown(upper as u8, lower as u8)), SeqNo::MAX))
+}
+
+/// Runs `merge`, and `second` on another thread. The channel of `second` closes when `merge` has ended.
+fn with_second_thread(
+    merge: impl FnOnce() -> Result<bool, Error>,
+    second: impl FnOnce(&Receiver<()>) -> Result<(), Error> + Send,
+) -> Result<bool, Error> {
+    let (is_running, running) = mpsc::channel();
+    thread::scope(|scope| {
+        let builder = thread::Builder::new().name("rows-merger".to_owned());
+        // If the thread cannot start, level 0 only waits longer.
+        let second = builder.spawn_scoped(scope, move || second(&running)).ok();
+        let merged = merge();
+        drop(is_running);
+        // A panic has already been reported.
+        second.and_then(|second| second.join().ok()).transpose().and(merged)
+    })
 }
 
 /// Merges the top of the tree whenever that is urgent, until the sender of `running` is dropped.
@@ -197,6 +237,45 @@ mod tests {
         assert!(tree.control.merged_bytes.load(Relaxed) < 20 * tables.size());
         for nth in 0..ROWS {
             assert!(tables.get(&TestTree::key(row(nth))).unwrap() == Some(noise(nth)), "row {nth}");
+        }
+    }
+
+    #[test]
+    fn merging_down_leaves_no_old_value_and_lets_writes_go_on() {
+        const ROWS: u32 = 1200;
+        let test = TestTree::new("down", 4 << 10);
+        let tree = &test.tree;
+        test.write((0..ROWS).map(|row| (row, Some(row))));
+        merge_all(tree).unwrap();
+        for run in 0..43 {
+            test.write((run..ROWS).step_by(100).map(|row| (row, (row % 2 == 0).then_some(ROWS + row))));
+            while merge_levels(tree).unwrap() {}
+        }
+        assert!(top_level(tree) < 5 && tree.new_runs() > 0);
+        thread::scope(|scope| {
+            let closed = lock(&tree.control.gate);
+            scope.spawn(|| merge_down(tree).unwrap());
+            wait_until(|| tree.control.is_at_gate.load(Relaxed));
+            for row in ROWS..ROWS + 260 {
+                test.write([(0, Some(row)), (row, Some(row))].into_iter());
+                wait_until(|| tree.new_runs() < RUNS.into());
+            }
+            drop(closed);
+        });
+        let version = tree.lsm.current_version();
+        let last = version.level(LAST_LEVEL).unwrap().iter().flat_map(|run| run.iter());
+        let kept = (0..ROWS).filter(|row| row % 100 >= 43 || row % 2 == 0).count() as u64;
+        assert_eq!(last.map(|file| file.metadata.item_count).sum::<u64>(), kept + 1, "the rows and the summary");
+        assert_eq!(top_level(tree), 5);
+        while merge_levels(tree).unwrap() {}
+        let tables = tree.current().tables;
+        for row in 0..ROWS + 260 {
+            let version = match row {
+                0 => Some(ROWS + 259),
+                1..ROWS if row % 100 < 43 => (row % 2 == 0).then_some(ROWS + row),
+                _ => Some(row),
+            };
+            assert!(tables.get(&TestTree::key(row)).unwrap() == version.map(noise), "row {row}");
         }
     }
 

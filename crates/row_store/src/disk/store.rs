@@ -3,7 +3,7 @@
 use super::compactor::Compactor;
 use super::pace::Pace;
 use super::readers::{self, JobBatch};
-use super::tree::{Tree, Version};
+use super::tree::{Tree, Version, lock};
 use super::writer::{Writer, WriterRequest};
 use crate::{Checkpoint, Error, Job, JobResult, JobRunner, Snapshot, TableSize, WantedIndex};
 use journal::{Disk, Marker, Stopwatch, Timings};
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender, SyncSender};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Disk space for a checkpoint: a fixed overhead, plus a multiple of the changed bytes for the new table and later
 /// merges.
@@ -40,7 +40,7 @@ pub struct RowOptions {
     pub read_threads: usize,
     /// The pause between two passes of the scrub.
     pub scrub_period: Duration,
-    /// A small tree is merged into one run at this interval, so that its files lose all deleted and overwritten values.
+    /// The tree is merged into one run at this interval, so that its files lose all deleted and overwritten values.
     pub erase_period: Duration,
     /// Target size in bytes of the tables that a merge writes, except in large levels. The top level's size is a multiple of it.
     pub table_bytes: u64,
@@ -93,6 +93,8 @@ pub struct StoreStats {
     pub largest_merge_bytes: u64,
     /// Bytes that the scrub has verified since the start.
     pub scrubbed_bytes: u64,
+    /// No file holds a value that was replaced longer ago than this.
+    pub since_erasure: Duration,
 }
 
 /// What the handle and the threads share.
@@ -107,6 +109,8 @@ pub(crate) struct Shared {
     pub(crate) is_reclaiming: AtomicBool,
     /// Dropped tables that a full merge has removed from all files.
     pub(crate) erased: Mutex<BTreeSet<TableId>>,
+    /// No file holds a value that was replaced before this time.
+    pub(crate) erased_at: Mutex<SystemTime>,
     pub(crate) scrubbed_bytes: AtomicU64,
     /// See [`RowStore::erased_steps`].
     pub(crate) erased_steps: AtomicU64,
@@ -160,6 +164,9 @@ impl RowStore {
         // The first release must refuse the directory before it holds anything in a newer format.
         options.marker().upgrade(&*disk)?;
         let tree = Tree::open(&options.rows_dir(), options.block_cache_bytes, options.table_bytes)?;
+        // A restart must not postpone the next erasure.
+        let oldest = tree.current().tables.iter().map(|file| *file.metadata.created_at).min();
+        let erased_at = oldest.map_or_else(SystemTime::now, |nanos| UNIX_EPOCH + Duration::from_nanos_u128(nanos));
         let (compactor, wake) = mpsc::sync_channel(1);
         let shared = Arc::new(Shared {
             tree,
@@ -169,6 +176,7 @@ impl RowStore {
             is_merging_runs: AtomicBool::new(false),
             is_reclaiming: AtomicBool::new(false),
             erased: Mutex::default(),
+            erased_at: Mutex::new(erased_at),
             scrubbed_bytes: AtomicU64::new(0),
             erased_steps: AtomicU64::new(0),
             compactor,
@@ -306,6 +314,7 @@ impl RowStore {
             merged_bytes: tree.control.merged_bytes.load(Ordering::Relaxed),
             largest_merge_bytes: tree.control.largest_merge_bytes.load(Ordering::Relaxed),
             scrubbed_bytes: self.shared.scrubbed_bytes.load(Ordering::Relaxed),
+            since_erasure: lock(&self.shared.erased_at).elapsed().unwrap_or_default(),
         }
     }
 

@@ -122,3 +122,31 @@ fn erased_rows_are_freed_in_merges_that_are_small_against_the_tree() {
 fn dropped_rows_are_freed_in_merges_that_are_small_against_the_tree() {
     assert_freed_in_small_merges(|node| node.store.drop_tables(Arc::new(|table| table == TableId(1))));
 }
+
+#[test]
+fn one_deleted_value_leaves_the_files_of_a_large_tree() {
+    let dir = TempDir::new();
+    let is_stored = |number: u32| {
+        let value = &noise(number, ROW_BYTES)[100..132];
+        let files = std::fs::read_dir(dir.0.rows_dir().join("tables")).expect("a directory").flatten();
+        // A file that a merge has just deleted may have been copied into one that is not listed.
+        let read = |file: std::fs::DirEntry| std::fs::read(file.path()).unwrap_or_else(|_| value.to_vec());
+        files.map(read).any(|bytes| bytes.windows(value.len()).any(|window| window == value))
+    };
+    let mut node = open(&dir);
+    load(&mut node);
+    node.write(&key(1, 1), delete(7));
+    node.checkpoint().expect("the data becomes durable");
+    drop(node);
+    assert!(is_stored(7));
+
+    let options = RowOptions { table_bytes: TABLE, erase_period: Duration::from_secs(1), ..dir.0.clone() };
+    let mut node = Node::on(&options, Arc::new(RealDisk));
+    let began = Instant::now();
+    while is_stored(7) {
+        assert!(began.elapsed() < Duration::from_secs(240), "{:?}", node.store.stats());
+        node.checkpoint().expect("the data becomes durable");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_rows(&mut node, &(0..ROWS).filter(|number| *number != 7).map(|number| (number, number)).collect());
+}
