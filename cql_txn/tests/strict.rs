@@ -210,6 +210,8 @@ fn arithmetic_by_a_unique_value_needs_its_row() {
     }
     assert_eq!(world.rows_of("SELECT i FROM s WHERE p = 3"), [["1"]]);
     world.ok("UPDATE s SET i = 1 WHERE b = 77");
+    // The sum would overflow, but no row needs it.
+    world.ok(&txn("LET a = (SELECT i FROM s WHERE p = 2); UPDATE o SET i = a.i + 1 WHERE b = 77;"));
     assert_eq!(world.rows_of("UPDATE s SET i += 1 WHERE b = 77 IF EXISTS"), [["false"]]);
     world.ok(&txn(
         "LET a = (SELECT i FROM s WHERE b = 77); IF a IS NOT NULL THEN UPDATE s SET i += 1 WHERE b = 77; END IF",

@@ -20,7 +20,11 @@ pub(super) fn check(options: &Options, ghost: &mut Ghost) {
     for (id, txn) in &ghost.txns {
         let Some(Decision::Commit(at)) = txn.decided else { continue };
         for key in txn.route.iter().flat_map(|route| route.keys()) {
-            keys.entry((key, ghost.is_abandoned(*id, key))).or_default().committed.push((*id, at));
+            let is_abandoned = ghost.is_abandoned(*id, key);
+            // The other shards finish a transaction without an abandoned one, which may never have heard of it.
+            if !is_abandoned || txn.stable.values().any(|deps| deps.at(key).is_some()) {
+                keys.entry((key, is_abandoned)).or_default().committed.push((*id, at));
+            }
         }
         for (key, set) in txn.stable.values().flat_map(|deps| deps.sets()) {
             let (_, sets) = keys
@@ -80,6 +84,36 @@ impl AtKey<'_> {
                     open.push(further);
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::script::Setting;
+    use protocol::{Deps, Epoch, Loss, NodeId, Range, Route, StoreId, TableId, TxnKind, TxnShape};
+
+    #[test]
+    fn a_transaction_that_was_finished_without_a_shard_is_no_dependency_there() {
+        let key = Key::new(3, TableId(1), &[1]);
+        let shape = TxnShape { kind: TxnKind::Write, ..TxnShape::default() };
+        for (is_abandoned, is_stable, is_gap) in [(true, false, false), (true, true, true), (false, false, true)] {
+            let mut ghost = Ghost::default();
+            for (hlc, is_stable) in [(100, is_stable), (200, true)] {
+                let id = TxnId::new(Epoch(1), Hlc(hlc), NodeId(1), shape);
+                let txn = ghost.txns.entry(id).or_default();
+                txn.route = Some(Route::of_keys(vec![key.clone()], &key));
+                txn.decided = Some(Decision::Commit(id.as_timestamp()));
+                if is_stable {
+                    txn.stable.insert((NodeId(1), StoreId(0)), Deps::from_sets([(key.clone(), DepSet::default())]));
+                }
+            }
+            if is_abandoned {
+                ghost.record_losses(&[Loss { range: Range::whole(3), before: Hlc(300), abandoned_in: Epoch(2) }]);
+            }
+            check(&Setting::default().options(), &mut ghost);
+            assert_eq!(ghost.violation.is_some(), is_gap, "{is_abandoned}, {is_stable}");
         }
     }
 }

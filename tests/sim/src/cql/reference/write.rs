@@ -39,6 +39,10 @@ impl Run<'_> {
                 second: self.time / 1_000_000,
             };
             let (table, of) = self.target(mutation)?;
+            // Without a row, nothing is calculated that could overflow.
+            if !self.tables[table].is_strict && self.updates_unmatched_row(table, mutation)? {
+                continue;
+            }
             let (rows, operations) = (of.rows(&self.tables[table]), self.operations(table, mutation)?);
             if self.calculates_unmatched_row(table, mutation, &operations)? {
                 return Err(Stop::Strict);
@@ -89,7 +93,13 @@ impl Run<'_> {
         let is_calculated = |assignment: &Assignment| matches!(&assignment.operand, Operand::Computed(term) if matches!(term.kind, TermKind::Arithmetic(..)));
         Ok(self.tables[table].is_strict
             && (operations.iter().any(is_increment) || update.assignments.iter().any(is_calculated))
-            && self.look_up(table, &update.relations)?.is_some_and(|rows| rows.is_empty()))
+            && self.updates_unmatched_row(table, mutation)?)
+    }
+
+    /// Whether `mutation` is an UPDATE by a unique value that no row has.
+    fn updates_unmatched_row(&self, table: usize, mutation: &Mutation) -> Result<bool, Stop> {
+        let Mutation::Update(update) = mutation else { return Ok(false) };
+        Ok(self.look_up(table, &update.relations)?.is_some_and(|rows| rows.is_empty()))
     }
 
     fn changes_of(&self, cell: &CellId) -> ColumnChanges {
