@@ -199,6 +199,17 @@ async fn the_memory_table_shows_the_shares_of_the_limit() {
     cluster.finish().await;
 }
 
+#[tokio::test]
+async fn the_memory_table_counts_the_keys_of_a_load() {
+    let cluster = Cluster::start("load-shares").await;
+    let inserts = String::from_iter((0..500).map(|id| format!("INSERT INTO k.t (id, v) VALUES ({id}, 0); ")));
+    cluster.ok(&format!("BEGIN UNLOGGED BATCH {inserts} APPLY BATCH")).await;
+    let response = cluster.ok("SELECT bytes FROM accord.memory WHERE name = 'transactions'").await;
+    let bytes = response.rows().and_then(|rows| rows.row(0)).expect("a row").bigint(0).expect("a bigint");
+    assert!(bytes > Some(500 * 256), "{bytes:?}");
+    cluster.finish().await;
+}
+
 /// A BATCH request of `count` executions of one prepared INSERT.
 fn batch_of_inserts(raw: &mut Raw, count: u16) -> Vec<u8> {
     let text = b"INSERT INTO k.t (id, v, s) VALUES (?, ?, ?)";

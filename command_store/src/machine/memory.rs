@@ -8,7 +8,7 @@ use protocol::{Command, Hooks, Key, Micros};
 
 /// About the memory of a small command, and what each key adds in its route, deps and indexes.
 pub(super) const COMMAND_BYTES: usize = 1 << 10;
-const KEY_BYTES: usize = 512;
+pub(super) const KEY_BYTES: usize = 512;
 
 /// The time between two counts, and what each command adds to it. Counting then takes a fixed small share of the time.
 const PAUSE: Micros = Micros::from_millis(10);

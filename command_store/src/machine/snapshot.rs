@@ -1,5 +1,6 @@
 //! A read-only status snapshot of a store, for monitoring.
 
+use super::memory::{COMMAND_BYTES, KEY_BYTES};
 use super::{CommandStore, Tracked};
 use crate::cfk::EntryStatus;
 use protocol::{Hooks, Status, TxnId};
@@ -27,6 +28,13 @@ pub struct StoreSnapshot {
     pub unfinished: Vec<Unfinished>,
     /// The wait-for edges in order of the blocked id, up to the requested limit.
     pub blocked: Vec<Blocked>,
+}
+
+impl StoreSnapshot {
+    /// An estimate of the bytes that the commands and the indexes of their keys take, without bodies and outcomes.
+    pub fn estimated_memory(&self) -> usize {
+        COMMAND_BYTES * self.command_count + KEY_BYTES * self.key_count
+    }
 }
 
 /// A transaction that is unfinished at a store.

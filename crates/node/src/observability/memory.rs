@@ -52,6 +52,7 @@ fn parts(snapshot: &Snapshot) -> Vec<Part> {
         ("row file blocks", snapshot.row_files.block_cache_bytes, None),
         ("row file indexes", snapshot.row_files.index_bytes, None),
         ("rows", snapshot.sum(|store| store.rows.memory()), Some((config.rows.memory_max, "[rows] memory_max"))),
+        ("transactions", snapshot.sum(|store| store.machine.estimated_memory()), None),
         ("unsent responses", held.output_bytes as u64, Some((port.output_total_max, "[client_port] output_total_max"))),
     ]
 }
