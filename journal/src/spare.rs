@@ -105,7 +105,8 @@ fn reserve(path: &Path, size: u64, left_free: u64, disk: &dyn Disk) -> io::Resul
 fn leaves(left_free: u64, path: &Path, disk: &dyn Disk) -> io::Result<()> {
     match disk.free(path.parent().unwrap_or(path)) {
         Ok(free) if free < left_free => {
-            Err(io::Error::other(format!("{left_free} bytes are kept for rows, and {free} would be left")))
+            let missing = (left_free - free).div_ceil(1 << 20);
+            Err(io::Error::other(format!("{left_free} bytes are kept for rows, so free another {missing} MiB")))
         }
         _ => Ok(()),
     }

@@ -217,12 +217,14 @@ async fn deleted_values_leave_all_files_of_an_idle_node() {
 #[tokio::test]
 #[ignore = "needs Linux and permission to mount a tmpfs"]
 async fn rows_that_fill_the_disk_can_be_deleted_truncated_and_dropped() {
-    let removals = [
-        ("a", "DELETE FROM k.a WHERE p = 1"),
-        ("b", "TRUNCATE k.b"),
-        ("c", "DROP TABLE k.c"),
-        ("viewed", "DELETE FROM k.viewed WHERE p = 1"),
-    ];
+    let removals = [("a", "DELETE FROM k.a WHERE p = 1"), ("b", "TRUNCATE k.b"), ("c", "DROP TABLE k.c")];
+    fill_and_remove("full", ("journal", "accordd_row_file_bytes"), &removals).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Linux and permission to mount a tmpfs"]
+async fn rows_that_fill_the_disk_can_be_deleted_beside_a_view() {
+    let removals = [("viewed", "DELETE FROM k.viewed WHERE p = 1")];
     fill_and_remove("full", ("journal", "accordd_row_file_bytes"), &removals).await;
 }
 
@@ -235,7 +237,7 @@ async fn quorum_rows_that_fill_the_disk_can_be_deleted_within_their_grace() {
 
 /// Fills the disk with each table of `removals` in turn, and empties it with that table's statement.
 async fn fill_and_remove(mode: &str, (journal, metric): (&str, &str), removals: &[(&str, &str)]) {
-    let mut processes = Processes::prepare_with(&format!("rows-relief-{mode}"), 1, |config| {
+    let mut processes = Processes::prepare_with(&format!("rows-relief-{mode}-{}", removals[0].0), 1, |config| {
         config.rows.checkpoint_period = Duration::from_secs(1);
         config.timeouts.client_deadline = Duration::from_secs(2);
         // A node that has a quorum table from its first second on purges it only after a repair.
@@ -273,6 +275,10 @@ async fn fill_and_remove(mode: &str, (journal, metric): (&str, &str), removals: 
             }
         }
         assert!(rows > 300, "{rows} rows fill the disk");
+        if *table == "c" {
+            let error = run(&connection, "SELECT c FROM k.c WHERE p IN (7, 8)", &[]).await.expect_err("no vote");
+            assert!(error.to_string().contains("needs disk space"), "{error}");
+        }
         ok(&connection, removal).await;
         wait_for_metric(&processes, 0, metric, |bytes| bytes < 10 * SIZE as u64).await;
         processes.wait_healthy().await;

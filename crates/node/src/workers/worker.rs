@@ -242,9 +242,17 @@ impl Worker {
         let workers = Arc::clone(&self.workers);
         let index = self.index;
         let time = self.time;
+        // A read may do without this node's journal, so only its failure shows that the other disks are full too.
+        let shortage = if is_well || txn.kind != TxnKind::Read { None } else { self.admission.shortage() };
         let completion = Box::new(move |txn_id, outcome, txn_trace| {
             workers.handles[index].counters().count_end(txn.kind, End::of(&outcome), began, time.now().mono);
-            answer(to_answer(txn_id, outcome), txn_trace);
+            let mut answered = to_answer(txn_id, outcome);
+            if let (Answer::NotApplied { reason: Reason::Invalidated, text, .. }, Some(why)) = (&mut answered, shortage)
+            {
+                *text =
+                    format!("a read of several partitions needs disk space on a majority of the replicas, and {why}");
+            }
+            answer(answered, txn_trace);
         });
         let kind = if txn.ephemeral_candidate { TxnKind::EphemeralRead } else { txn.kind };
         let submission =
