@@ -9,6 +9,7 @@ python_suites! { unittest, "needs tests/drivers/install python":
     copy_settings = "tests.operations.test_copy.SettingsTest",
     copy_backslashes_like_cqlsh = "tests.operations.test_copy_cqlsh.CqlshTest.test_every_character_after_a_backslash",
     copy_files_like_cqlsh = "tests.operations.test_copy_cqlsh.CqlshTest.test_generated_files",
+    copy_readers = "tests.operations.test_copy_readers",
     copy_cluster = "tests.operations.test_copy.ClusterTest",
     import = "tests.operations.test_import",
     interactive = "tests.operations.test_interactive",
