@@ -26,6 +26,7 @@ from tests.differential.wire import EXECUTE, Connection, ServerError, sized
 from tests.launcher import Cluster, Sandbox, replication
 from tests.slow_disk import SlowDisk
 
+BATCH_ROWS = 10
 CLIENTS = 64
 ROW_BYTES = 1000
 STALL_MAX_S = 300
@@ -132,7 +133,9 @@ async def start_node(stack: ExitStack, args: argparse.Namespace, binary: Path, m
 
 async def accordd(stack: ExitStack, args: argparse.Namespace, rows: int, binary: Path, mode: str) -> Server:
     cluster, disk = await start_node(stack, args, binary, mode)
-    await run_clients(cluster, LOADS["insert"], {"new": iter(range(0, 2 * rows, 2))}, float("inf"))
+    batch = f"BEGIN UNLOGGED BATCH {f'{LOADS["insert"]}; ' * BATCH_ROWS} APPLY BATCH"
+    stored = range(0, 2 * (rows + -rows % BATCH_ROWS), 2)
+    await run_clients(cluster, batch, {"new": iter(stored)}, float("inf"))
     keys: dict[str, Iterator[int]] = {
         "p": (2 * random.randrange(rows) for _ in itertools.count()),
         "absent": (2 * random.randrange(rows) + 1 for _ in itertools.count()),
