@@ -234,7 +234,7 @@ const KEYS: &[Key] = &[
     key(
         "rows",
         "erase_period",
-        "Interval at which files are rewritten to erase deleted data; row files only up to 4GiB in all",
+        "Interval at which files are rewritten to erase deleted data; row files only up to 128GiB in all",
     ),
     key("feed", "retention", "How long the changes of captured tables are kept; the lowest value of any node applies"),
     key("feed", "max_bytes", "Size of a node's changes, before compression, above which all nodes remove the oldest"),
