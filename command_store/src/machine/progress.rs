@@ -14,7 +14,14 @@ impl<H: Hooks> CommandStore<H> {
                 self.unwatch_truncated(txn_id, now);
             } else if !self.defers_to_catch_up(txn_id, now) {
                 let txn = self.command(txn_id).and_then(|command| command.txn().cloned());
-                turn.out.push(Effect::ProgressCheck(ProgressCheck { txn_id, scope, txn, attempt, is_early: false }));
+                turn.out.push(Effect::ProgressCheck(ProgressCheck {
+                    txn_id,
+                    scope,
+                    txn,
+                    attempt,
+                    is_early: false,
+                    is_for_peers: false,
+                }));
                 self.progress.postpone_for(txn_id, super::memory::bytes_of(self.known(txn_id)));
                 if self.hooks.mutant(Mutant::ChasedOnce) {
                     self.progress.done(txn_id);
@@ -25,7 +32,14 @@ impl<H: Hooks> CommandStore<H> {
             let Some((txn_id, scope)) = self.progress.fire_early(now) else { break };
             if self.needs_early_check(txn_id, &scope, now) {
                 let txn = self.known(txn_id).txn().cloned();
-                turn.out.push(Effect::ProgressCheck(ProgressCheck { txn_id, scope, txn, attempt: 0, is_early: true }));
+                turn.out.push(Effect::ProgressCheck(ProgressCheck {
+                    txn_id,
+                    scope,
+                    txn,
+                    attempt: 0,
+                    is_early: true,
+                    is_for_peers: false,
+                }));
             }
         }
     }

@@ -83,6 +83,9 @@ impl<H: Hooks> CommandStore<H> {
                 if entry.is_applied_early {
                     early.change(index, &key, entry.id, None, Some(GcState::Applied));
                 } else {
+                    if except.wants_ids {
+                        counts.oldest.push((entry.id, key.clone()));
+                    }
                     counts.open.push(key);
                 }
             }
@@ -97,6 +100,7 @@ impl<H: Hooks> CommandStore<H> {
         counts.open.sort_unstable();
         counts.open.dedup();
         Except::limit(&mut counts.open);
+        counts.limit_oldest();
     }
 
     /// Subtracts the transactions at `keys` from the `counts` that answer `settle`.

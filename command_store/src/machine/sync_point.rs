@@ -38,7 +38,7 @@ impl<H: Hooks> CommandStore<H> {
         let ahead = settle.ranges.iter().flat_map(|range| self.watermarks.gc_above(*range, gc_before)).collect();
         // Joining adds up the shards' counts for each period.
         let mut counts =
-            Settled { gc_before, periods: periods.collect(), ahead, open: Vec::new() }.join(Settled::default());
+            Settled { gc_before, periods: periods.collect(), ahead, ..Settled::default() }.join(Settled::default());
         if let Some(except) = &settle.except {
             self.leave_out(&mut counts, settle, &except.keys);
             self.sort_open_keys(&mut counts, settle, except);

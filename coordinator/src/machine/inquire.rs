@@ -190,7 +190,9 @@ impl Inquiring {
             return true;
         }
         let is_final = |slice: &SliceReport| slice.outcome.is_some() && slice.durability >= Durability::Majority;
-        self.slices.iter().any(is_final) && final_deps(&self.slices).covers(subject.scope.keys())
+        !subject.is_for_peers
+            && self.slices.iter().any(is_final)
+            && final_deps(&self.slices).covers(subject.scope.keys())
     }
 
     fn conclude<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
@@ -213,6 +215,9 @@ impl Inquiring {
             let propagate = Propagate { txn_id: subject.txn_id, scope: subject.scope.clone(), learned, durability };
             env.out.push(Effect::Propagate(Box::new(propagate)));
         }
+        if is_invalidated && subject.is_for_peers {
+            return commit_invalidate(subject, env, NotApplied::Invalidated);
+        }
         if is_invalidated {
             if subject.client.is_some() || env.outcomes.is_unresolved(subject.txn_id) {
                 subject.not_applied(env, NotApplied::Invalidated);
@@ -232,7 +237,8 @@ impl Inquiring {
             if subject.client.is_some() || env.outcomes.is_unresolved(subject.txn_id) {
                 subject.applied(env, at, &outcome, Path::Recovery);
             }
-            if durability >= Durability::Majority {
+            // A recovery sends the outcome to every replica.
+            if durability >= Durability::Majority && !subject.is_for_peers {
                 return Transition::End;
             }
         }

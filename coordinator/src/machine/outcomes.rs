@@ -98,7 +98,14 @@ impl RetainedOutcomes {
             let attempt = entry.attempt;
             entry.attempt += 1;
             entry.due = now + Micros(POLL_DELAY.0 * u64::from(entry.attempt).min(POLL_BACKOFF_MAX));
-            ProgressCheck { txn_id: *id, scope: entry.scope.clone(), txn: entry.txn.clone(), attempt, is_early: false }
+            ProgressCheck {
+                txn_id: *id,
+                scope: entry.scope.clone(),
+                txn: entry.txn.clone(),
+                attempt,
+                is_early: false,
+                is_for_peers: false,
+            }
         };
         let progress_checks = due.map(check).collect();
         self.due = self.unresolved.values().map(|entry| entry.due).min();

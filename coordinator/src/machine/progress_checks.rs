@@ -77,6 +77,7 @@ impl<H: Hooks> Coordinator<H> {
         let mut subject = Subject::seeking(check.txn_id, ballot, check.scope, groups);
         subject.txn = check.txn;
         subject.is_early_check = check.is_early;
+        subject.is_for_peers = check.is_for_peers;
         let is_known = subject.txn.is_some() && subject.scope.route().is_some();
         let recovers_at_once = self.config.eager_recovery && check.attempt % 2 == 1 && is_known;
         self.open(turn, out, subject, |subject, env| {

@@ -59,6 +59,8 @@ pub(super) struct Subject {
     pub(super) is_retry: bool,
     /// See [`protocol::ProgressCheck::is_early`].
     pub(super) is_early_check: bool,
+    /// See [`protocol::ProgressCheck::is_for_peers`].
+    pub(super) is_for_peers: bool,
     /// See [`protocol::message::PreAccept::is_contended`].
     pub(super) is_contended: bool,
     /// Whether `groups` may leave out a shard that has lost its only replica.
@@ -98,6 +100,7 @@ impl Subject {
             holds_slots: false,
             is_retry: false,
             is_early_check: false,
+            is_for_peers: false,
             is_contended: false,
             has_lost_keys: false,
             lost_parts: None,

@@ -118,6 +118,7 @@ impl<H: Hooks> Recovery<H> {
                 txn: None,
                 attempt: 0,
                 is_early: false,
+                is_for_peers: false,
             }));
         }
     }

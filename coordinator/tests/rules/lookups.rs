@@ -240,7 +240,14 @@ fn queued_progress_checks_start_in_the_order_of_their_arrival() {
     let ids = [20, 40, 10, 30].map(id);
     let check = |txn_id| {
         let scope = Scope::Part(Participants::of_keys(vec![key(1)]));
-        CoordinatorInput::ProgressCheck(ProgressCheck { txn_id, scope, txn: None, attempt: 0, is_early: false })
+        CoordinatorInput::ProgressCheck(ProgressCheck {
+            txn_id,
+            scope,
+            txn: None,
+            attempt: 0,
+            is_early: false,
+            is_for_peers: false,
+        })
     };
     let mut done = stage.turn(ids.map(check).into());
     for expected in ids {

@@ -303,8 +303,14 @@ impl Stage {
         let one = vec![shard(None, i64::MAX, nodes(1..=n))];
         let mut stage = Self::on(one, |config| config.eager_recovery = true);
         let scope = Scope::Full(Route::of_keys(keys.clone(), &keys[0]));
-        let progress_check =
-            ProgressCheck { txn_id: id, scope, txn: Some(Txn { body: body() }), attempt: 1, is_early: false };
+        let progress_check = ProgressCheck {
+            txn_id: id,
+            scope,
+            txn: Some(Txn { body: body() }),
+            attempt: 1,
+            is_early: false,
+            is_for_peers: false,
+        };
         let done = stage.turn(vec![CoordinatorInput::ProgressCheck(progress_check)]);
         assert_eq!(done.verb().name(), "BeginRecovery");
         (stage.id, stage.ballot) = (id, done.verb().ballot());
@@ -317,6 +323,7 @@ impl Stage {
         let scope = Scope::Part(Participants::of_keys(keys));
         let done = stage.turn(vec![CoordinatorInput::ProgressCheck(ProgressCheck {
             is_early: false,
+            is_for_peers: false,
             txn_id: id,
             scope,
             txn: None,

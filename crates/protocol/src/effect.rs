@@ -121,6 +121,8 @@ pub struct ProgressCheck {
     pub attempt: u32,
     /// Whether only a suspicion has caused the check. It then starts no recovery unless the coordinator has failed.
     pub is_early: bool,
+    /// Whether the replicas cannot reach each other, so that the coordinator must also tell them what it learns.
+    pub is_for_peers: bool,
 }
 
 /// A decision about a transaction, learned from other replicas.

@@ -205,6 +205,8 @@ pub enum Mutant {
     FeedPassesStuckTable,
     /// A node takes the replicas that it does not hear out of the electorate, although its peers reach them.
     OwnViewShrinks,
+    /// No other node finishes the transactions of replicas that reach no quorum.
+    StrandedNotRecovered,
     /// Slow replicas cast fast-path votes.
     SlowReplicaVotesFast,
     /// A recovery executes a transaction without its lost shard once a quorum has promised.
@@ -311,7 +313,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 151] = [
+    pub const ALL: [Self; 152] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -412,6 +414,7 @@ impl Mutant {
         Self::StuckKeySealed,
         Self::FeedPassesStuckTable,
         Self::OwnViewShrinks,
+        Self::StrandedNotRecovered,
         Self::SlowReplicaVotesFast,
         Self::LostShardHearsQuorum,
         Self::LateOutcomeTaken,

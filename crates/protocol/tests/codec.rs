@@ -234,6 +234,7 @@ fn reply_verbs() -> Vec<ReplyVerb> {
         ReplyVerb::Closed(Closed { bound: Hlc(6) }),
         ReplyVerb::Settled(Settled {
             open: Vec::new(),
+            oldest: Vec::new(),
             gc_before: Hlc(4),
             periods: vec![Period { number: 2, open: 1, applied: 3, sum: u64::MAX, generation: Epoch(0) }],
             ahead: Vec::new(),

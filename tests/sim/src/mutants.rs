@@ -169,7 +169,9 @@ impl Search {
             | Mutant::StuckKeySealed
             | Mutant::FeedPassesStuckTable
             | Mutant::SlowReplicaVotesFast => (Reshape, None, 10_000, &["T-FEED"]),
-            Mutant::OwnViewShrinks | Mutant::DeafNodeKeepsLease => (Reshape, None, 10_000, &["T-REGION"]),
+            Mutant::OwnViewShrinks | Mutant::StrandedNotRecovered | Mutant::DeafNodeKeepsLease => {
+                (Reshape, None, 10_000, &["T-REGION"])
+            }
             Mutant::ElectorateVotesAtOnce => (Reshape, None, 10_000, LOST),
             Mutant::StaleRowsKept => (Reshape, None, 300, &["T-CONV"]),
             Mutant::OutdatedEntryLosesNewWrites | Mutant::ComparedBeforeFlush => (Reshape, None, 10_000, LOST),

@@ -269,7 +269,14 @@ impl Script {
         let txn = known.and_then(|command| command.txn().cloned());
         self.world.input_scripted(
             NodeId(node),
-            CoordinatorInput::ProgressCheck(ProgressCheck { txn_id, scope, txn, attempt: 0, is_early: false }),
+            CoordinatorInput::ProgressCheck(ProgressCheck {
+                txn_id,
+                scope,
+                txn,
+                attempt: 0,
+                is_early: false,
+                is_for_peers: false,
+            }),
         );
     }
 

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 61] = [
+const ONLY_SCRIPTED: [Mutant; 62] = [
     Mutant::OvertakenAttemptVotedFast,
     Mutant::DoubtedAttemptExecutesLater,
     Mutant::OvertakenAttemptAdmitted,
@@ -33,6 +33,7 @@ const ONLY_SCRIPTED: [Mutant; 61] = [
     Mutant::StuckKeySealed,
     Mutant::FeedPassesStuckTable,
     Mutant::OwnViewShrinks,
+    Mutant::StrandedNotRecovered,
     Mutant::SlowReplicaVotesFast,
     Mutant::LostShardHearsQuorum,
     Mutant::LateOutcomeTaken,

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const END: Hlc = Hlc(u64::MAX / 4);
 
 /// No other `Settle` has an id of this kind.
-const REQUEST_KIND: TxnKind = TxnKind::Read;
+pub(super) const REQUEST_KIND: TxnKind = TxnKind::Read;
 
 /// The shards that match wait this many rounds for the others, which saves epochs.
 const ROUNDS_MAX: u32 = 4;
@@ -154,7 +154,8 @@ impl Comparison {
                     send(id, Verb::Forget(Forget { ranges: Vec::from_iter(ranges), bound }));
                 }
             }
-            let except = spares_stuck.then(|| Box::new(Except { keys: set.stuck.clone(), before: set.since }));
+            let except =
+                spares_stuck.then(|| Box::new(Except { keys: set.stuck.clone(), before: set.since, wants_ids: false }));
             send(*id, Verb::Settle(Settle { ranges: set.replicas.ranges.clone(), bound, except }));
         }
     }
@@ -207,7 +208,7 @@ impl Comparison {
 }
 
 /// `None` while the clock waits for a reservation.
-fn request_id((now, clock): (Now, &NodeClock), cluster: &Cluster, kind: TxnKind) -> Option<TxnId> {
+pub(super) fn request_id((now, clock): (Now, &NodeClock), cluster: &Cluster, kind: TxnKind) -> Option<TxnId> {
     let shape = TxnShape { domain: Domain::Range, kind, cardinality: Cardinality::Any, ..TxnShape::default() };
     Some(clock.txn_id(now, shape)?.in_epoch(cluster.epoch()))
 }

@@ -156,6 +156,8 @@ pub enum Effect {
     Publish(Arc<Schema>),
     /// Start the sync points of the replica sets that have these shards.
     SyncPoint(Vec<Range>),
+    /// Give this check to the coordinator.
+    ProgressCheck(protocol::ProgressCheck),
     /// Run a write transaction.
     Propose(Job, Proposal),
     /// Mark entries of the stores' rows as outdated, and then merge entries into the rows.

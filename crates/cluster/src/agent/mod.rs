@@ -16,6 +16,7 @@ mod proposer;
 mod purging;
 mod reach;
 mod saved_drops;
+mod stranded;
 mod stream;
 mod transition;
 mod watch;
@@ -269,7 +270,7 @@ impl<H: Hooks> Agent<H> {
         self.announce_distances(now);
         self.stream.advance((now, clock), &self.config, &self.cluster, &self.hooks, &mut self.out);
         self.check_parity(now, clock);
-        let reached = self.follow_links(now);
+        let reached = self.follow_links(now, clock);
         self.watch(now, &reached);
         self.propose(now, clock, &reached);
         let awaits_drops = !self.hooks.mutant(Mutant::DropNotAwaited);
@@ -325,6 +326,7 @@ impl<H: Hooks> Agent<H> {
                 self.parity.on_reply(from, &reply, period);
                 self.election.0.on_reply(from, &reply, period);
                 self.overdue.comparison.on_reply(from, &reply, period);
+                self.check_stranded(reply);
             }
             Input::Reply(from, reply) => {
                 let blames = self.cluster.topology.blames();

@@ -10,7 +10,7 @@
 use super::Agent;
 use super::interface::Effect;
 use crate::{Links, Message, Status};
-use protocol::{Hooks, Micros, Mutant, NodeId, NodeSet, Now, Range};
+use protocol::{Hooks, Micros, Mutant, NodeClock, NodeId, NodeSet, Now, Range};
 use std::collections::BTreeMap;
 
 /// In heartbeats: how often a node starts the sync points that their own coordinator cannot finish.
@@ -38,8 +38,12 @@ impl Reach {
         self.reports.get(&peer).is_some_and(|(links, _)| links.silent.contains(node))
     }
 
+    pub(super) fn unreached_by(&self, peer: NodeId) -> Option<&NodeSet> {
+        self.reports.get(&peer).map(|(links, _)| &links.unreached)
+    }
+
     fn is_unreached_by(&self, peer: NodeId, node: NodeId) -> bool {
-        self.reports.get(&peer).is_some_and(|(links, _)| links.unreached.contains(node))
+        self.unreached_by(peer).is_some_and(|unreached| unreached.contains(node))
     }
 }
 
@@ -53,7 +57,7 @@ impl<H: Hooks> Agent<H> {
     }
 
     /// Call it in every step. Returns the statuses of the nodes that this one reaches, including its own.
-    pub(super) fn follow_links(&mut self, now: Now) -> BTreeMap<NodeId, Status> {
+    pub(super) fn follow_links(&mut self, now: Now, clock: &NodeClock) -> BTreeMap<NodeId, Status> {
         let mut statuses = self.statuses(now);
         if !self.local.shares_links || self.hooks.mutant(Mutant::OwnViewShrinks) {
             return statuses;
@@ -86,7 +90,7 @@ impl<H: Hooks> Agent<H> {
             reach.own = own.clone();
             self.out.push(Effect::Send(members.iter().filter(|peer| *peer != node).collect(), Message::Links(own)));
         }
-        self.sync_across_cuts(now, &witnesses);
+        self.sync_across_cuts(now, clock, &witnesses);
         statuses
     }
 
@@ -107,7 +111,7 @@ impl<H: Hooks> Agent<H> {
     }
 
     /// A sync point needs every replica. If their first does not reach them all, the first node that does takes over.
-    fn sync_across_cuts(&mut self, now: Now, witnesses: &NodeSet) {
+    fn sync_across_cuts(&mut self, now: Now, clock: &NodeClock, witnesses: &NodeSet) {
         let reach = &self.reach;
         if reach.disputed.is_empty() || now.mono < reach.sync_at || !self.local.is_able {
             return;
@@ -123,6 +127,7 @@ impl<H: Hooks> Agent<H> {
         }
         self.reach.sync_at = now.mono + self.beats(SYNC_BEATS);
         if !ranges.is_empty() {
+            self.ask_for_stranded((now, clock), &ranges);
             self.out.push(Effect::SyncPoint(ranges));
         }
     }

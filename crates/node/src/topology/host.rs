@@ -246,6 +246,11 @@ impl Host {
             Effect::SyncPoint(ranges) => {
                 self.worker.handle().coordinator.do_send(Tell(vec![CoordinatorInput::SyncPointFor(ranges)]));
             }
+            Effect::ProgressCheck(check) => {
+                let input = CoordinatorInput::ProgressCheck(check);
+                let handles = &self.worker.workers.handles;
+                handles[input.worker(handles.len())].coordinator.do_send(Tell(vec![input]));
+            }
             Effect::Propose(job, proposal) => self.propose(job, proposal),
             Effect::Ingest(job, outdated, entries) => drop(self.start(job, async move {
                 host.rows.outdate(outdated).await?;

@@ -57,19 +57,25 @@ pub struct Except {
     pub keys: Vec<Key>,
     /// [`Settled::open`] is about the transactions of the generations before this one.
     pub before: Epoch,
+    /// Whether to fill [`Settled::oldest`].
+    pub wants_ids: bool,
 }
 
 impl Except {
     /// Cuts `keys` to what one message may carry: 4,096 keys, and 256 KiB of them.
     pub fn limit(keys: &mut Vec<Key>) {
-        let mut bytes = 0;
-        let fits = |key: &&Key| {
-            bytes += key.partition.len();
-            bytes <= 256 << 10
-        };
-        let count = keys.iter().take(4096).take_while(fits).count();
-        keys.truncate(count);
+        keys.truncate(fitting(keys.iter().take(4096)));
     }
+}
+
+/// How many of the first `keys` fit into 256 KiB.
+fn fitting<'k>(keys: impl Iterator<Item = &'k Key>) -> usize {
+    let mut bytes = 0;
+    let fits = |key: &&Key| {
+        bytes += key.partition.len();
+        bytes <= 256 << 10
+    };
+    keys.take_while(fits).count()
 }
 
 /// One replica's summary of the transactions whose ids fall in one period.
@@ -125,13 +131,18 @@ pub struct Settled {
     /// The keys that [`Except`] asks for, as far as they fit. Not encoded if empty.
     #[serde(default)]
     pub open: Vec<Key>,
+    /// If [`Except`] asks for them: the oldest transactions at those keys, each with one key. Not encoded if empty.
+    #[serde(default)]
+    pub oldest: Vec<(TxnId, Key)>,
 }
 
 impl Serialize for Settled {
     /// The fields are encoded by their position, so only the empty ones at the end can be left out.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { gc_before, periods, ahead, open } = self;
-        if !open.is_empty() {
+        let Self { gc_before, periods, ahead, open, oldest } = self;
+        if !oldest.is_empty() {
+            (gc_before, periods, ahead, open, oldest).serialize(serializer)
+        } else if !open.is_empty() {
             (gc_before, periods, ahead, open).serialize(serializer)
         } else if !ahead.is_empty() {
             (gc_before, periods, ahead).serialize(serializer)
@@ -162,7 +173,18 @@ impl Settled {
         ahead.dedup();
         let mut open = [self.open, other.open].concat();
         Except::limit(&mut open);
-        Self { gc_before: self.gc_before.max(other.gc_before), periods: joined, ahead, open }
+        let oldest = [self.oldest, other.oldest].concat();
+        let mut both = Self { gc_before: self.gc_before.max(other.gc_before), periods: joined, ahead, open, oldest };
+        both.limit_oldest();
+        both
+    }
+
+    /// Cuts [`Self::oldest`] to what one message may carry: 64 transactions, and 256 KiB of keys.
+    pub fn limit_oldest(&mut self) {
+        self.oldest.sort_unstable();
+        self.oldest.dedup_by_key(|(id, _)| *id);
+        let count = fitting(self.oldest.iter().map(|(_, key)| key).take(64));
+        self.oldest.truncate(count);
     }
 
     /// The summary at a [`Period::key`], which is empty if the reply has none.

@@ -223,6 +223,10 @@ impl World<'_> {
                 self.host(node).published = schema;
                 self.follow_schema(node);
             }
+            Effect::ProgressCheck(check) => {
+                self.counters.add("progress checked for stranded replicas", 1);
+                self.give_coordinator(node, CoordinatorInput::ProgressCheck(check));
+            }
             Effect::SyncPoint(ranges) => self.give_coordinator(node, CoordinatorInput::SyncPointFor(ranges)),
             Effect::Propose(job, proposal) => {
                 self.check_proposal(node);

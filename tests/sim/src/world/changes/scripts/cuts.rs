@@ -1,7 +1,7 @@
 //! Single links between regions are cut, in one direction or in both.
 
 use super::regions::{BOUND, in_regions};
-use super::{Outage, Outcome, Scene, check};
+use super::{ALL_KEYS, Outage, Outcome, Scene, check};
 use crate::options::TICK;
 use crate::regions::{Cuts, REGIONS, region};
 use crate::reshape::Founding;
@@ -41,6 +41,28 @@ fn one_cut_link_of_three_replicas_takes_no_epoch() {
 fn the_schema_changes_beside_a_region_that_sends_but_receives_nothing() {
     let script = |mutant| outlast(3, Cuts(0b001_100), mutant).map(drop);
     check(script, &[(Mutant::DeafNodeKeepsLease, "it waits for a change of the schema")]);
+}
+
+/// Each replica has the vote for an append of its own node. Only the third node can finish those, and it is no replica.
+#[test]
+fn a_third_region_writes_although_the_link_between_the_only_two_replicas_is_cut() {
+    let script = |mutant| {
+        let mut scene = in_regions(3, mutant);
+        let replication = "replication = {'class': 'NetworkTopologyStrategy', 'east': 1, 'west': 1}";
+        scene.world.run_ddl(NodeId(1), &format!("ALTER KEYSPACE lists WITH {replication}"));
+        scene.run_for(200)?;
+        scene.settle()?;
+        let world = &mut scene.world;
+        world.options.storm.links.push(EAST_WEST.period(&world.options.node_ids(), 0, u64::MAX));
+        for node in [1, 2] {
+            scene.world.begin_scripted(NodeId(node), ALL_KEYS, ALL_KEYS);
+        }
+        scene.run_for(BOUND)?;
+        scene.write(3)?;
+        assert!(scene.world.counters.get("progress checked for stranded replicas") > 0);
+        scene.end()
+    };
+    check(script, &[(Mutant::StrandedNotRecovered, "a write is Unknown")]);
 }
 
 #[test]
