@@ -17,7 +17,7 @@ pub(super) const RESUME_TICKS_MAX: u64 = 30_000;
 /// Ticks for which cuts stay after all has resumed. Two nodes that undid each other's changes would make about ten by then.
 const CUT_TICKS: u64 = 2000;
 
-/// Ticks after which a DDL statement is repeated. A silence is noticed, and a lease ends, within that time.
+/// Ticks for which one node may try to change the schema. A silence is noticed, and a lease ends, within that time.
 const DDL_TICKS: u64 = 1000;
 
 /// The most epochs that adapt electorates to one matrix of cuts, and to what the storm has left.
@@ -242,10 +242,13 @@ impl World<'_> {
     /// Whether a DDL statement through `node` is acknowledged in time.
     fn changes_schema(&mut self, node: NodeId) -> bool {
         let before = self.newest_schema().version;
-        self.run_ddl(node, &format!("ALTER TABLE lists.cells WITH comment = '{before}'"));
         let end = self.time + DDL_TICKS * TICK;
         while self.changes.leased_version <= before && self.time < end {
-            self.run_until(self.time + POLL_TICKS * TICK);
+            // A node with a slow clock learns the time from a rejection, which helps only a prompt repetition.
+            if self.newest_schema().version == before {
+                self.run_ddl(node, &format!("ALTER TABLE lists.cells WITH comment = '{before}'"));
+            }
+            self.run_until(self.time + 3 * POLL_TICKS * TICK);
         }
         self.changes.leased_version > before
     }
