@@ -88,6 +88,8 @@ async fn ask(env: &Env, connection: &Connection, request: &Request) -> Result<Re
         }
         Request::Quorum(_, QuorumStep::Pin(_)) | Request::Complete(..) => CHECKPOINT_TIMEOUT,
         Request::Pause(_) => PAUSE_TIMEOUT,
+        // No answer to these is used, and a frozen node would cost a whole timeout at each of them.
+        Request::Release(_) | Request::Quorum(_, QuorumStep::Release | QuorumStep::Discard) => PROMPT_TIMEOUT,
         _ => TIMEOUT,
     };
     let encoded = cluster::encode(&PREFIX, request);

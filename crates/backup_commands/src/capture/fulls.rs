@@ -62,10 +62,10 @@ pub(super) async fn run(capture: &Capture, archive: Archive) {
     }
 }
 
-/// While the latest time cannot be restored, a full backup does not wait for frozen nodes. Every second attempt does,
-/// because the backup may need a node that is only slow.
+/// While the latest time cannot be restored, a full backup does not wait for frozen nodes. Every third attempt does,
+/// because the backup may need a node that is only slow. The second does not, because a freeze may have ended the first.
 fn patience(is_urgent: bool, earlier_attempts: u32) -> Patience {
-    if is_urgent && earlier_attempts.is_multiple_of(2) { Patience::Short } else { Patience::Usual }
+    if is_urgent && earlier_attempts % 3 < 2 { Patience::Short } else { Patience::Usual }
 }
 
 impl Fulls<'_> {
@@ -102,7 +102,9 @@ impl Fulls<'_> {
             problems.clear(Task::Full);
             return Ok(());
         }
-        let is_urgent = due != Due::ByAge || state.borrow().restorable().is_none();
+        // A backup that is due by its age may also have a gap to close.
+        let has_gap = matches!(state.borrow().due(Micros(u64::MAX)), Due::AfterGap | Due::For(_));
+        let is_urgent = has_gap || state.borrow().restorable().is_none();
         let nodes = session::connect(self.capture, patience(is_urgent, self.failures + self.partials)).await?;
         let has_failed = self.has_failed_copy;
         let tolerance =
@@ -186,8 +188,8 @@ mod tests {
 
     #[test]
     fn an_urgent_full_backup_skips_frozen_nodes_and_still_reaches_slow_ones() {
-        let skips = |is_urgent| [0, 1, 2].map(|attempts| patience(is_urgent, attempts) == Patience::Short);
-        assert_eq!(skips(true), [true, false, true]);
-        assert_eq!(skips(false), [false; 3]);
+        let skips = |is_urgent| [0, 1, 2, 3].map(|attempts| patience(is_urgent, attempts) == Patience::Short);
+        assert_eq!(skips(true), [true, true, false, true]);
+        assert_eq!(skips(false), [false; 4]);
     }
 }

@@ -123,3 +123,16 @@ fn a_restore_accepts_metadata_that_is_spread_over_the_data_centres() {
     assert!(nodes.cluster.has_work(&nodes.schema), "the description alone calls for a fourth replica");
     assert!(matches!(crate::loading::await_placement(&mut nodes).now_or_never(), Some(Ok(_))));
 }
+
+#[test]
+fn a_release_hardly_waits_for_a_node_that_has_frozen() {
+    let metadata = Rc::new(RefCell::new(with_second(State::Normal)));
+    let fake = Rc::new(Fake { node: NodeId(1), metadata, waited: None });
+    let mut nodes = Nodes::connect(&target(&fake)).now_or_never().unwrap().unwrap();
+    let waited = Rc::new(Cell::new(Micros(0)));
+    nodes
+        .connections
+        .insert(NodeId(2), Rc::new(Fake { node: NodeId(2), waited: Some(waited.clone()), ..(*fake).clone() }));
+    nodes.abandon(BackupId(1)).now_or_never().unwrap();
+    assert_eq!(waited.get(), PROMPT_TIMEOUT + PROMPT_TIMEOUT);
+}
