@@ -94,6 +94,8 @@ pub(crate) struct SimNode {
     pub(crate) is_syncing: bool,
     /// While set, syncs never complete.
     pub(crate) is_stalled: bool,
+    /// Whether the running sync would have completed by now, and so must start again after the stall.
+    pub(crate) has_stalled_sync: bool,
     pub(crate) held: Vec<Held>,
     /// Whether journal compaction is in progress.
     pub(crate) is_compacting: bool,
@@ -136,6 +138,7 @@ impl SimNode {
             erased_after: 0,
             is_syncing: false,
             is_stalled: false,
+            has_stalled_sync: false,
             held: Vec::new(),
             is_compacting: false,
             topology: Arc::clone(&options.topology),
@@ -319,6 +322,7 @@ impl SimNode {
         };
         self.log.truncate(self.synced + kept);
         self.is_syncing = false;
+        self.has_stalled_sync = false;
         self.held.clear();
         for worker in &mut self.workers {
             worker.inbox.clear();

@@ -34,6 +34,7 @@ impl World<'_> {
     }
 
     pub(super) fn synced(&mut self, node: NodeId, upto: usize) {
+        self.node(node).has_stalled_sync = self.node(node).is_stalled;
         if self.node(node).is_stalled || self.has_failed_sync(node) {
             return;
         }
@@ -87,5 +88,23 @@ impl World<'_> {
         for worker in 0..self.node(node).workers.len() {
             self.coordinator_turn(node, worker);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_that_ends_within_a_sync_starts_no_second_one() {
+        let node = NodeId(1);
+        let mut world = World::new(7, crate::Setting::default().options(), None);
+        world.node(node).log.push(Record::Steered);
+        world.sync_soon(node);
+        let queued = world.queue.len();
+        world.stall_syncs(node, true);
+        world.stall_syncs(node, false);
+        assert!(world.node(node).is_syncing);
+        assert_eq!(world.queue.len(), queued);
     }
 }

@@ -63,7 +63,9 @@ impl World<'_> {
         self.node(node).is_stalled = is_stalled;
         if !is_stalled {
             self.node(node).delayed_until = self.time.max(self.node(node).delayed_until);
-            self.node(node).is_syncing = false;
+            if std::mem::take(&mut self.node(node).has_stalled_sync) {
+                self.node(node).is_syncing = false;
+            }
             self.sync_soon(node);
         }
     }

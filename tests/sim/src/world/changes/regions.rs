@@ -141,7 +141,13 @@ impl World<'_> {
                 _ => false,
             })
         };
-        let count = self.changes.epochs.range(Epoch(first.0 + 1)..).filter(adapts).count();
+        // Fencing takes absent replicas back into their electorate, in as many epochs as the shards need to catch up.
+        let fenced_in = |epoch: Epoch| -> usize {
+            let shards = self.changes.epochs.get(&epoch).into_iter().flat_map(|cluster| cluster.topology.shards());
+            shards.map(|shard| shard.latest().current.fenced.len()).sum()
+        };
+        let adapted = self.changes.epochs.range(Epoch(first.0 + 1)..).filter(adapts).map(|(epoch, _)| *epoch);
+        let count = adapted.filter(|epoch| fenced_in(*epoch) <= fenced_in(Epoch(epoch.0 - 1))).count();
         if count > ADAPTATIONS_MAX {
             self.ghost.violate("T-REGION", format!("under {cuts:?} the electorates have changed {count} times"));
         }
