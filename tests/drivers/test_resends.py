@@ -62,6 +62,8 @@ class Writes:
             assert time.monotonic() < deadline, error
             self.errors.append(error)
             time.sleep(0.05)
+            # gocql fails a request at once if its next speculative attempt finds no further node, as on a slow host.
+            speculate &= "no hosts available" not in error
             error = self.client.execute(inline(text, *values), speculate=speculate, timeout_s=timeout_s)
             timeout_s = min(1.3 * timeout_s, TIMEOUT_S / 10)
         return is_first
