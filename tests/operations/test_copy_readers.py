@@ -4,6 +4,7 @@ import json
 from contextlib import ExitStack
 from datetime import UTC, date, datetime
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import duckdb
 import pandas as pd
@@ -44,9 +45,11 @@ class ReadersTest(OperationsTest):
         self.assertEqual(rows, [(text or None, *others, round(at.timestamp() * 1000)) for text in TEXTS])
 
     def test_psql_reads_it(self) -> None:
-        file = self.export()
+        # Under root the server runs as another user, who cannot enter the directory of the other tests.
+        shared = Path(self.enterContext(TemporaryDirectory(dir="/tmp")))
+        file = self.export().copy_into(shared)
         file.chmod(0o644)
-        folder = self.box.dir / "postgres"
+        folder = shared / "postgres"
         folder.mkdir()
         server = Servers(self.enterContext(ExitStack()), folder, self.box.reserve_ports(), "fsync = off")
         columns = COLUMNS.replace("double", "float8").replace("timestamp", "timestamptz")
