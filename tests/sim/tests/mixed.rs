@@ -34,7 +34,7 @@ fn unmet_pairs(summary: &Summary, has_capture: bool) -> Vec<String> {
 #[test]
 fn every_pair_of_features_meets() {
     // Some pairs are rare. Starting with seeds that have many only shortens the search.
-    let seeds = [35, 19, 52, 54, 25, 5, 27, 12, 4, 7, 8, 11, 39].into_iter().chain(1..=100);
+    let seeds = [35, 19, 52, 54, 25, 5, 27, 12, 4, 44].into_iter().chain(1..=100);
     assert_met(&mixed(&[]), seeds, |summary| unmet_pairs(summary, false));
 }
 
