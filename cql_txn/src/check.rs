@@ -28,9 +28,15 @@ pub(crate) struct Check {
     /// The constraint in CQL.
     pub(crate) text: String,
     pub(crate) rule: Rule,
+    /// From cluster version 7 on, only NOT NULL forbids null.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) allows_null: bool,
 }
 
-/// Null and a value without bytes fail every rule but [`Self::NotNull`], which accepts an empty text or blob.
+/// The pattern of a [`Rule::Matches`], once it is needed.
+pub(crate) type Pattern = OnceCell<Option<Regex>>;
+
+/// A value without bytes fails every rule but [`Self::NotNull`], which accepts an empty text or blob.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Rule {
     NotNull,
@@ -54,8 +60,8 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
 pub(crate) struct Checker<'p> {
     plan: &'p Plan<'p>,
     checks: &'p [Check],
-    /// For each check with a pattern, that pattern once it is needed.
-    patterns: Vec<OnceCell<Option<Regex>>>,
+    /// One for each check.
+    patterns: Vec<Pattern>,
 }
 
 impl<'p> Checker<'p> {
@@ -89,6 +95,13 @@ impl<'p> Checker<'p> {
         }
     }
 
+    /// The error for a row that is left without a value in `column`; `None` unless that has NOT NULL.
+    pub(crate) fn lack_of(&self, key: usize, column: &PlanColumn<'_>) -> Option<Error> {
+        let index = self.plan.steps.keys[key].table;
+        let (check, _) = self.checks_of(index, column).find(|(check, _)| check.rule == Rule::NotNull)?;
+        Some(violation(&self.plan.tables[index], check, "needs a value, and the row has none"))
+    }
+
     /// Checks the value that `assigned` gives to its column. Only NOT NULL forbids deleting a column.
     pub(crate) fn assigned(&self, key: usize, assigned: &Assigned<'_>, value: Option<&[u8]>) -> Result<(), Error> {
         if self.checks.is_empty() {
@@ -106,11 +119,7 @@ impl<'p> Checker<'p> {
         }
     }
 
-    fn checks_of(
-        &self,
-        table: usize,
-        column: &PlanColumn<'_>,
-    ) -> impl Iterator<Item = (&Check, &OnceCell<Option<Regex>>)> {
+    fn checks_of(&self, table: usize, column: &PlanColumn<'_>) -> impl Iterator<Item = (&Check, &Pattern)> {
         self.checks
             .iter()
             .zip(&self.patterns)
@@ -121,24 +130,32 @@ impl<'p> Checker<'p> {
         let index = self.plan.steps.keys[key].table;
         let table = &self.plan.tables[index];
         for (check, pattern) in self.checks_of(index, column) {
-            // The message leaves out the value, because the client may lack the permission to read it.
-            let problem = match value {
-                None => "cannot be null".to_owned(),
-                Some([]) if check.rule != Rule::NotNull => "cannot be empty".to_owned(),
-                Some(value) if matches!(check.rule, Rule::Matches(..)) && value.len() > MATCHED_BYTES_MAX => {
-                    format!("cannot have more than {MATCHED_BYTES_MAX} bytes")
-                }
-                Some(value) if check.rule.holds(&column.ty, value, pattern) => continue,
-                Some(_) => "cannot have the new value".to_owned(),
-            };
-            return Err(violation(table, check, &problem));
+            if let Some(problem) = check.problem(&column.ty, value, pattern) {
+                return Err(violation(table, check, &problem));
+            }
         }
         Ok(())
     }
 }
 
+impl Check {
+    /// Why `value` fails it, if it does. The text leaves out the value, because the client may lack the permission to read it.
+    pub(crate) fn problem(&self, ty: &Type, value: Option<&[u8]>, pattern: &Pattern) -> Option<String> {
+        Some(match value {
+            None if self.allows_null => return None,
+            None => "cannot be null".to_owned(),
+            Some([]) if self.rule != Rule::NotNull => "cannot be empty".to_owned(),
+            Some(value) if matches!(self.rule, Rule::Matches(..)) && value.len() > MATCHED_BYTES_MAX => {
+                format!("cannot have more than {MATCHED_BYTES_MAX} bytes")
+            }
+            Some(value) if self.rule.holds(ty, value, pattern) => return None,
+            Some(_) => "cannot have the new value".to_owned(),
+        })
+    }
+}
+
 impl Rule {
-    fn holds(&self, ty: &Type, value: &[u8], compiled: &OnceCell<Option<Regex>>) -> bool {
+    fn holds(&self, ty: &Type, value: &[u8], compiled: &Pattern) -> bool {
         let text = || String::from_utf8_lossy(value);
         match self {
             Self::NotNull => true,
@@ -159,7 +176,8 @@ impl Rule {
 }
 
 fn adds_nothing(assigned: &Assigned<'_>) -> bool {
-    matches!(assigned.op, Op::Delete | Op::KeepKey) || assigned.op == Op::Put && assigned.value == Value::Null
+    matches!(assigned.op, Op::Delete | Op::KeepKey | Op::Ensure)
+        || assigned.op == Op::Put && assigned.value == Value::Null
 }
 
 /// What marks the message of a [`crate::Rejection::FailedCheck`].

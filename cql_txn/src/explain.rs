@@ -228,6 +228,7 @@ fn test_of(table: &PlanTable<'_>, filter: &Filter<'_>) -> String {
             format!("{subject} {not}CONTAINS KEY ?")
         }
         FilterKind::Entry => format!("{subject}[?] {equality} ?"),
+        FilterKind::IsNull => format!("{subject} IS {not}NULL"),
         FilterKind::Like => format!("{subject} LIKE ?"),
         FilterKind::Compare(comparison) | FilterKind::Tuple(comparison, _) if comparison != Comparison::Eq => {
             format!("{subject} {} ?", comparison.symbol())

@@ -174,7 +174,7 @@ impl FilterKind {
             Self::ContainsKey => target == IndexTarget::Keys,
             Self::Entry => target == IndexTarget::Entries,
             Self::Analyzed(analyzed, _) => target == analyzed,
-            Self::Tuple(..) | Self::Like => false,
+            Self::Tuple(..) | Self::Like | Self::IsNull => false,
         }
     }
 }

@@ -42,11 +42,13 @@ mod version1;
 pub use allowance::Allowance;
 pub use bind::{Action, Bound, ColumnSpec, Prepared, TableAccess, prepare, prepare_at, prepare_local};
 pub use body_kind::BodyKind;
-pub use cql_schema::ddl::{Change, ChangeKind, Ddl, DropStep, TableChange, TypeChange, ViewChange, apply_ddl};
+pub use cql_schema::ddl::{
+    Change, ChangeKind, Ddl, DropStep, JobChange, Purge, TableChange, TypeChange, ViewChange, apply_ddl,
+};
 pub use cql_schema::{
     Build, ChangedTables, Column, ColumnKind, Commented, DroppedColumn, Electorate, FeedState, Fence, HARDENED_OPTIONS,
-    Index, Keyspace, Layout, Pause, Replication, SCHEMA_TABLE, Schema, SchemaLog, Setting, Storage, Table,
-    TransactionalMode, View, ViewKind, ordered_text, schema_key,
+    Index, Job, JobState, JobWork, Keyspace, Layout, Pause, Removal, Replication, SCHEMA_TABLE, Schema, SchemaLog,
+    Setting, Storage, Table, TransactionalMode, View, ViewKind, ordered_text, schema_key,
 };
 pub use cql_syntax::ast::IndexTarget;
 pub use cql_syntax::{

@@ -30,7 +30,7 @@
 //! test       11 = any fetched column has a value
 //! returning  5 | read | columns u16*, or 6 | rows | filter* | limit per partition + 1,
 //!            or 7 | page rows | page bytes | flags u8, 1 = may complete | returning of kind 1, 4 or 6
-//! op         5 = delete the column, 6 = keep a clustering value as written
+//! op         5 = delete the column, 6 = keep a clustering value as written, 7 = ensure a value
 //! value      3 | index into the values of the logic
 //! filter     the other codes of [`FilterKind`]
 //! ```
@@ -396,11 +396,19 @@ pub(crate) enum Op {
     Delete = 5,
     /// Stores a clustering value as the client wrote it, unless the row already exists (version 2).
     KeepKey = 6,
+    /// Gives the column its default if the write creates the row, or if the column has NOT NULL and no value. A null default
+    /// fails the write. Any other assignment to the cell takes its place (version 2, from cluster version 7).
+    Ensure = 7,
 }
 
 impl Op {
     pub(crate) fn reads_old_value(self) -> bool {
         !matches!(self, Self::Set | Self::Delete)
+    }
+
+    /// Whether the statement has asked for it. The binder adds the others.
+    pub(crate) fn is_explicit(self) -> bool {
+        !matches!(self, Self::KeepKey | Self::Ensure)
     }
 
     /// How CQL spells [`Self::Add`] or [`Self::Subtract`].

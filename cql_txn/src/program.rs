@@ -23,6 +23,7 @@ mod driver;
 mod duplicates;
 mod fetch;
 mod guesser;
+pub(crate) mod job;
 mod maintain;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;
@@ -33,13 +34,15 @@ mod view_row;
 mod views_and_images;
 mod working_set;
 
-pub use builder::{Awaited, BuildTask, Builder, TaskResult};
+pub use builder::{Awaited, BuildTask, Builder, JobRights, TaskResult};
 pub use claimant::Interactive;
 pub(crate) use column_filter::{ColumnFilter, ColumnTest};
 pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
 pub use duplicates::{duplicates_in, read_duplicates};
 pub(crate) use fetch::{read_after, reader};
 pub use guesser::{Guesser, Verdict};
+pub(crate) use job::Inheritance;
+pub use job::JobRead;
 pub use pairs::{Mismatch, Pairs};
 pub(crate) use run::{digest_of, execute};
 pub(crate) use unique::IndexKey;
@@ -117,6 +120,8 @@ pub(crate) enum Step {
     Fill(Vec<(Key, fetch::Rows)>),
     /// Copies a [`fetch::Piece`] of the row with this name into its view.
     FillPiece(Key, Bytes, CellPosition),
+    /// From cluster version 7.
+    Job(Box<job::Batch>),
 }
 
 /// A bound statement.
@@ -143,7 +148,11 @@ impl Statement {
 
 impl Work {
     pub(crate) fn statements(&self) -> impl Iterator<Item = &Statement> {
-        self.steps.iter().filter_map(|step| if let Step::Statement(statement) = step { Some(statement) } else { None })
+        self.steps.iter().filter_map(|step| match step {
+            Step::Statement(statement) => Some(statement),
+            Step::Job(batch) => batch.action()?.statement(),
+            Step::Native(_) | Step::Fill(_) | Step::FillPiece(..) => None,
+        })
     }
 }
 

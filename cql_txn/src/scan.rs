@@ -20,6 +20,7 @@ pub(crate) use access::Access;
 pub(crate) use combine::{Combined, Running, Summed};
 pub use isolation::Isolation;
 pub use page::{Page, Paging};
+pub(crate) use start::Partitions;
 pub use values::HeldValues;
 
 use crate::bind::{Bound, Prepared};

@@ -5,7 +5,7 @@
 
 pub(crate) mod by_timestamp;
 pub(crate) mod collect;
-mod copy;
+pub(crate) mod copy;
 mod derive;
 mod direct;
 mod edits;
@@ -314,7 +314,7 @@ fn execute_plan(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Exe
 
 fn execute_ddl(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
     let run = || {
-        let [(key, stored)] = data else { return Err(Error::server("a DDL statement has exactly one key")) };
+        let [(key, stored), ..] = data else { return Err(Error::server("a DDL statement has the key of the schema")) };
         let schema = Schema::of_stored(key, stored)?;
         apply_body(&schema, body).map(|(schema, change)| (key.clone(), stored, schema, change))
     };
@@ -327,7 +327,13 @@ fn execute_ddl(body: &Blob, at: Timestamp, data: &[(Key, Bytes)]) -> Execution {
         Ok((key, stored, mut schema, change)) => {
             schema.stamp(&change, at);
             let result = result::schema(&change, schema.version);
-            Execution { writes: vec![(key, schema.write_after(stored, body))], result }
+            let mut writes = vec![(key, schema.write_after(stored, body))];
+            if let Some((key, _)) = data.get(1)
+                && let Some(text) = ddl::job_text_after(body, &schema)
+            {
+                writes.push((key.clone(), program::job::text_write(text, at)));
+            }
+            Execution { writes, result }
         }
     }
 }

@@ -382,7 +382,7 @@ impl Template {
         let mut cells: Vec<(usize, &[u8], usize, usize)> = Vec::with_capacity(writes.len() * 2);
         for (write, statement) in writes.iter().zip(statements) {
             let TableUse { statics, has_counters, .. } = &self.tables[self.table_of(&keys[write.key])];
-            for assigned in write.assignments.iter().filter(|assigned| assigned.op != Op::KeepKey && !has_counters) {
+            for assigned in write.assignments.iter().filter(|assigned| assigned.op.is_explicit() && !has_counters) {
                 let is_static = statics.contains(&assigned.column);
                 let clustering = if is_static { &[][..] } else { &*write.clustering };
                 cells.push((write.key, clustering, assigned.column, *statement));

@@ -84,7 +84,7 @@ fn put_touches(plan: &Plan<'_>, write: &PlanWrite<'_>, out: &mut Vec<u8>) {
     };
     let mut regular = 0;
     let mut statics = 0;
-    for assigned in write.assignments.iter().filter(|assigned| assigned.op != Op::KeepKey) {
+    for assigned in write.assignments.iter().filter(|assigned| assigned.op.is_explicit()) {
         let column = &table.columns[assigned.column];
         let bit = Touch::column(column.id);
         if has_given_value(assigned) && matches!(assigned.op, Op::Set | Op::Delete) && assigned.part == Part::Whole {

@@ -223,7 +223,8 @@ fn a_row_lives_on_in_the_elements_that_were_not_fetched() {
 /// A journal may hold such bodies for a later build to recover. `UPDATE=1` rewrites the file; review the diff.
 #[test]
 fn the_formats_of_cluster_version_5_are_pinned() {
-    let mut world = World::with(TABLE, &[INDEX, &format!("UPDATE t SET g = 7, v = 1, s = s + {{1, 2, 3}} {ROW}")]);
+    let index = format!("{INDEX} WITH OPTIONS = {{'allow_expiry': 'true'}}");
+    let mut world = World::with(TABLE, &[&index, &format!("UPDATE t SET g = 7, v = 1, s = s + {{1, 2, 3}} {ROW}")]);
     world.version = ClusterVersion::FLOOR;
     grow(&mut world);
     world.transcript = Some(Vec::new());

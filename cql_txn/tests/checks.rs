@@ -21,12 +21,12 @@ fn bank() -> World {
 #[test]
 fn each_form_accepts_and_refuses_values() {
     for (definition, accepted, others) in [
-        ("int CHECK v > -1 AND v <= 5 AND v != 3", &["0", "5"][..], &["-1", "3", "6", "null"][..]),
+        ("int CHECK v > -1 AND v <= 5 AND v != 3", &["0", "5", "null"][..], &["-1", "3", "6"][..]),
         ("double CHECK v > 0", &["0.1", "Infinity"], &["0", "NaN"]),
         ("float CHECK v <= 0", &["-Infinity"], &["NaN", "blobAsFloat(0xffc00000)"]),
         ("decimal CHECK v = 1.0", &["1.00"], &["1.01"]),
         ("timestamp CHECK v >= '2024-01-01'", &["'2024-01-01'"], &["'2023-12-31 23:59'"]),
-        ("text CHECK LENGTH() < 3", &["'éé'"], &["'abc'", "''", "null"]),
+        ("text CHECK LENGTH() < 3", &["'éé'", "null"], &["'abc'", "''"]),
         ("text CHECK OCTET_LENGTH() < 3", &["'é'"], &["'éé'"]),
         ("blob CHECK length() = 2", &["0xffff"], &["0xff"]),
         ("text CHECK JSON", &["'{\"a\": [1]}'", "'1'"], &["'{a}'", "'1 2'"]),
@@ -82,7 +82,7 @@ fn a_counter_is_checked_after_its_increments() {
 }
 
 #[test]
-fn not_null_needs_a_value_in_every_write_and_only_it_forbids_a_deletion() {
+fn not_null_needs_a_value_in_every_row_and_only_it_forbids_a_deletion() {
     let mut world = World::new();
     world.ok(
         "CREATE TABLE t (k int, c int, s int STATIC NOT NULL, a int NOT NULL, b int CHECK b > 0, PRIMARY KEY (k, c))",
@@ -90,15 +90,16 @@ fn not_null_needs_a_value_in_every_write_and_only_it_forbids_a_deletion() {
     world.ok("INSERT INTO t (k, c, a) VALUES (1, 1, 1)");
     world.ok("INSERT INTO t (k, s) VALUES (1, 1)");
     world.ok("DELETE b FROM t WHERE k = 1 AND c = 1");
+    world.ok("UPDATE t SET b = 1 WHERE k = 1 AND c = 1");
     for text in [
-        "INSERT INTO t (k, c) VALUES (1, 1)",
-        "UPDATE t SET b = 1 WHERE k = 1 AND c = 1",
+        "INSERT INTO t (k, c) VALUES (1, 2)",
+        "UPDATE t SET b = 1 WHERE k = 1 AND c = 2",
         "DELETE a FROM t WHERE k = 1 AND c = 1",
         "UPDATE t SET s = null WHERE k = 1",
     ] {
         refused(&mut world, text, "CHECK NOT NULL");
     }
-    let result = world.run("INSERT INTO t (k, c, a) VALUES (1, 1, ?)", &[Value::NotSet]).unwrap();
+    let result = world.run("INSERT INTO t (k, c, a) VALUES (1, 2, ?)", &[Value::NotSet]).unwrap();
     assert!(matches!(result.outcome, cql_txn::Outcome::Rejected(_)), "{result:?}");
     world.ok("DELETE FROM t WHERE k = 1 AND c = 1");
 }
@@ -124,7 +125,7 @@ fn alter_table_adds_replaces_and_drops_constraints() {
     world.ok("ALTER TABLE a ADD (x int CHECK x > 0, y int)");
     world.ok("ALTER TABLE a ADD IF NOT EXISTS x int CHECK x < 0");
     refused(&mut world, "UPDATE a SET x = -1 WHERE id = 1", "CHECK x > 0");
-    world.ok("ALTER TABLE a ALTER x CHECK x < 0");
+    world.ok("ALTER TABLE a ALTER x CHECK x < 0 NOT VALID");
     world.ok("UPDATE a SET x = -1, y = -1 WHERE id = 1");
     world.ok("ALTER TABLE a DROP x USING TIMESTAMP 1700000000000000");
     world.ok("ALTER TABLE a ALTER IF EXISTS x CHECK x < 0");

@@ -192,6 +192,7 @@ const CHECKED: [&str; 5] = [
 #[test]
 fn bytes_of_constraints_and_analyzers_match_the_golden_file() {
     let mut world = World::new();
+    world.version = ClusterVersion::V6;
     let mut actual = String::new();
     let mut pin =
         |bytes: &[u8]| writeln!(actual, "{}", crate::world::shown(&cql_txn::Type::Blob, Some(bytes))).unwrap();

@@ -67,7 +67,6 @@ fn an_address_is_unique_among_the_undeleted_rows_of_a_tenant_whatever_its_case()
         [["2"]]
     );
     refuses(&mut world, "SELECT c FROM t WHERE p = 1 AND e = 'Änn'", "AND x IS NULL AND e != ''");
-    refuses(&mut world, "SELECT c FROM t WHERE p = 1 AND x IS NULL ALLOW FILTERING", "only to define");
     assert_eq!(world.rows_of("SELECT c FROM t WHERE p = 1 AND e = 'Änn' ALLOW FILTERING"), [["1"]]);
 }
 
@@ -299,7 +298,13 @@ fn every_kind_equals_its_base_through_writes_expiries_and_drops() {
     for (key, filter, is_in_view) in VIEWS {
         let mut world = World::with(
             TABLE,
-            &[&view("v", key, filter), &format!("CREATE UNIQUE INDEX ON t ({}) WHERE p > 0 {filter}", &key[..1])],
+            &[
+                &view("v", key, filter),
+                &format!(
+                    "CREATE UNIQUE INDEX ON t ({}) WHERE p > 0 {filter} WITH OPTIONS = {{'allow_expiry': 'true'}}",
+                    &key[..1]
+                ),
+            ],
         );
         let mut compared = 0;
         for step in 0..400 {

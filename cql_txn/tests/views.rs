@@ -9,7 +9,7 @@ use protocol::{SOLE_ENTRY, Semantics};
 
 const VIEW: &str = "CREATE MATERIALIZED VIEW by_g AS SELECT g, p, c, v FROM t \
                     WHERE g IS NOT NULL AND p IS NOT NULL AND c IS NOT NULL PRIMARY KEY (g, p, c)";
-const INDEX: &str = "CREATE UNIQUE INDEX one_v ON t (v)";
+const INDEX: &str = "CREATE UNIQUE INDEX one_v ON t (v) WITH OPTIONS = {'allow_expiry': 'true'}";
 const ALL: &str = "SELECT g, p, c, v FROM by_g WHERE g IN (0, 1, 2)";
 
 fn with(ddl: &[&str]) -> World {

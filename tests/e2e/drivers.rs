@@ -44,6 +44,12 @@ fn python_mode_change() {
 
 #[test]
 #[ignore = "needs tests/drivers/install python"]
+fn python_schema_changes() {
+    run("test_schema_changes.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tests/drivers/install python"]
 fn python_quorum_conditions() {
     run("test_quorum_conditions.py", &[]);
 }

@@ -120,6 +120,7 @@ async fn space_returns_and_deleted_rows_do_not() {
     ok(&connection, "DELETE FROM k.by_partition WHERE p = 1").await;
     ok(&connection, "TRUNCATE k.truncated").await;
     ok(&connection, "DROP TABLE k.dropped").await;
+    ok(&connection, "PURGE KEYSPACE k").await;
     for index in 0..3 {
         wait_for_metric(&processes, index, "accordd_row_stored_bytes", |bytes| bytes < 2 * SIZE as u64).await;
         wait_for_metric(&processes, index, "accordd_row_file_bytes", |bytes| bytes < 5 * SIZE as u64).await;
@@ -194,6 +195,7 @@ async fn deleted_values_leave_all_files_of_an_idle_node() {
         processes.wait_until(|| files_with(&data, secret).iter().any(is_table)).await;
         ok(&connection, removal).await;
     }
+    ok(&connection, "PURGE ALL").await;
     let deadline = Instant::now() + WAIT_TIMEOUT;
     for (removal, secret) in &cases {
         while let [file, ..] = &files_with(&data, secret)[..] {

@@ -110,11 +110,14 @@ pub(super) fn by_login(value: i64) -> String {
 pub(super) fn definitions(table: &str, shape: &Shape) -> Vec<String> {
     let mut statements = Vec::from_iter(views_of(shape).iter().map(|view| view.definition(table, shape)));
     if !shape.has_counters {
-        statements.push(format!("CREATE UNIQUE INDEX IF NOT EXISTS ON {table} ({UNIQUE})"));
+        statements.push(format!(
+            "CREATE UNIQUE INDEX IF NOT EXISTS ON {table} ({UNIQUE}) WITH OPTIONS = {{'allow_expiry': 'true'}}"
+        ));
     }
     if has_login_index(shape) {
         statements.push(format!(
-            "CREATE UNIQUE INDEX IF NOT EXISTS ON {table} ({TENANT}, lower({LOGIN})) WHERE {TENANT} > 0"
+            "CREATE UNIQUE INDEX IF NOT EXISTS ON {table} ({TENANT}, lower({LOGIN})) WHERE {TENANT} > 0 \
+             WITH OPTIONS = {{'allow_expiry': 'true'}}"
         ));
     }
     statements

@@ -97,6 +97,27 @@ class ContinuousBackupTest(CaptureTest):
         self.assertEqual(numbers, list(range(len(numbers))))
         self.assertTrue(acknowledged < len(numbers) < sequence.acknowledged)
 
+    def test_a_renamed_and_an_undropped_table(self) -> None:
+        nodes = self.start(Nodes(self.box, "old", 1))
+        nodes.cql(f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.a (p int PRIMARY KEY, v int);
+            CREATE TABLE k.gone (p int PRIMARY KEY); INSERT INTO k.gone (p) VALUES (7); DROP TABLE k.gone;
+            INSERT INTO k.a (p, v) VALUES (1, 1)""")
+        backup = self.follow(nodes)
+        self.box.await_output(backup, "backup.log", "is complete")
+        before = self.now(nodes)
+        nodes.cql("""ALTER TABLE k.a RENAME TO b; ALTER TABLE k.b RENAME COLUMN v TO w;
+            ALTER TABLE k.b ALTER w TYPE bigint; CREATE JOB j AS UPDATE k.b SET w += 5000000000""")
+        wait_until("the job is done", lambda: nodes.cql("SELECT state FROM accord.jobs") == ["done"])
+        self.await_coverage(nodes)
+        self.box.run(*nodes.backup("restore", "b", "--table=k.b", "--as=k.late"))
+        self.box.run(*nodes.backup("restore", "b", f"--until={before}", "--table=k.a", "--as=k.early"))
+        self.assertEqual(nodes.cql("SELECT w FROM k.late; SELECT v FROM k.early"), ["5000000001", "1"])
+
+        nodes.cql("UNDROP TABLE k.gone")
+        restore = nodes.backup("restore", "b", "--table=k.gone", "--as=k.copy")
+        wait_until("a backup has the table", lambda: self.box.attempt(*restore).returncode == 0)
+        self.assertEqual(nodes.cql("SELECT p FROM k.copy"), ["7"])
+
     def test_schema_roles_deletions_gaps_and_pruning(self) -> None:
         nodes = self.start(Nodes.with_logins(self.box, "old", 1, "secret"))
         nodes.cql(f"""CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int, c int, v int, PRIMARY KEY (p, c));

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 const SCHEMA: [&str; 4] = [
     "CREATE TABLE torture.churn (p int, c int, g int, u int, s set<int>, PRIMARY KEY (p, c))",
     "CREATE INDEX ON torture.churn (s)",
-    "CREATE UNIQUE INDEX ON torture.churn (u)",
+    "CREATE UNIQUE INDEX ON torture.churn (u) WITH OPTIONS = {'allow_expiry': 'true'}",
     "CREATE MATERIALIZED VIEW torture.by_g AS SELECT * FROM torture.churn \
      WHERE g IS NOT NULL AND p IS NOT NULL AND c IS NOT NULL PRIMARY KEY (g, p, c)",
 ];

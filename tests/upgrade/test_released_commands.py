@@ -16,9 +16,14 @@ STATEMENTS = (
     ("CREATE UNIQUE INDEX ON k.t (added)", 4),
     # DDL of version 5 writes a snapshot, which the releases can read.
     ("ALTER TABLE k.wide_0 DROP column_0 USING TIMESTAMP 5", 3),
+    ("DROP TABLE k.wide_1", 7),
 )
 # The nodes of each of these cluster versions would open the schema after its statement, but not obey it.
-UNENFORCED = {4: "CREATE UNIQUE INDEX ON k.clock (v) WHERE v > 0", 5: "ALTER TABLE k.clock WITH strict = true"}
+UNENFORCED = {
+    4: "CREATE UNIQUE INDEX ON k.clock (v) WHERE v > 0",
+    5: "ALTER TABLE k.clock WITH strict = true",
+    6: "ALTER TABLE k.clock ALTER v SET DEFAULT 1",
+}
 
 
 @only_if(RELEASED_VERSION >= 3)

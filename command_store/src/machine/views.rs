@@ -7,10 +7,15 @@
 use super::CommandStore;
 use protocol::message::PreAccept;
 use protocol::{DroppedTables, Enforced, Hlc, Hooks, Key, Micros, TableId, TxnId, TxnKind};
+use std::ops::Range;
 
 /// How long writes may still lack a new generation. Coordinators learn of the schema meanwhile, so that clients see no
 /// refusals.
 const GRACE: Micros = Micros::from_millis(300);
+
+/// For this long a table counts as new. One that is new and unused needs no [`GRACE`], which would only slow down the
+/// creation of a schema.
+const NEW_TABLE_AGE: Micros = Micros::from_secs(10);
 
 /// The generations of one version of the schema.
 #[derive(Default)]
@@ -37,6 +42,8 @@ pub(super) struct ViewFence {
     pending: Option<(Micros, Generations)>,
     /// Those of the newest schema, if they have arrived while others were pending.
     newest: Option<Generations>,
+    /// The ids of the new tables, and since when the store has known the first. `None` until it has learned of any schema.
+    new_tables: Option<(Micros, Range<u32>)>,
 }
 
 impl ViewFence {
@@ -61,6 +68,12 @@ impl<H: Hooks> CommandStore<H> {
         }
         fence.evaded.retain(|(key, _)| newest.of(key.table).is_some());
         fence.newest = Some(newest);
+        let end = schema.assigned.end;
+        fence.new_tables = Some(match fence.new_tables.take() {
+            Some((since, ids)) if !ids.is_empty() && now < since + NEW_TABLE_AGE => (since, ids.start..end),
+            Some((_, ids)) => (now, ids.end..end),
+            None => (now, end..end),
+        });
         self.enforce_views(now);
     }
 
@@ -72,12 +85,21 @@ impl<H: Hooks> CommandStore<H> {
         let Some(newest) = fence.newest.take_if(|_| fence.pending.is_none()) else { return };
         if fence.enforced.tables == newest.tables {
             fence.enforced = newest;
-        } else if fence.enforced.version.is_none() {
+        } else if fence.enforced.version.is_none() || self.changes_only_new_tables(&newest) {
             // A store that has just started may have enforced these before.
             self.enforce_generations(newest);
         } else {
-            fence.pending = Some((now + GRACE, newest));
+            self.view_fence.pending = Some((now + GRACE, newest));
         }
+    }
+
+    /// Whether `new` raises only the generations of new tables on which the store has no transaction.
+    fn changes_only_new_tables(&self, new: &Generations) -> bool {
+        let ViewFence { enforced, new_tables, .. } = &self.view_fence;
+        let has_changed = |table: TableId| new.of(table) != enforced.of(table);
+        let is_new = |table: TableId| new_tables.as_ref().is_some_and(|(_, ids)| ids.contains(&table.0));
+        new.tables.iter().all(|(table, _)| is_new(*table) || !has_changed(*table))
+            && !self.keys.keys().any(|key| is_new(key.table) && has_changed(key.table))
     }
 
     /// Only the tables whose generation changes are awaited, so that a blocked write to another one delays no build.

@@ -3,12 +3,13 @@
 use super::UsedTable;
 use super::literal::constant;
 use crate::check::{Check, Rule, compile};
-use cql_schema::{Column, ColumnKind};
+use cql_schema::{Column, ColumnKind, Table};
 use cql_syntax::ast::{Comparison, Constraint, ConstraintKind, Name, Term, TermKind};
 use cql_syntax::print::Constraints;
 use cql_value::error::Error;
 use cql_value::overflow::check_literal;
 use cql_value::{Type, from_text, is_number};
+use protocol::ClusterVersion;
 
 /// The longest text of a column's constraints. Every write to the table carries it.
 const TEXT_MAX: usize = 4096;
@@ -59,25 +60,38 @@ fn exclude_each_other(ty: &Type, one: &Rule, other: &Rule) -> bool {
 }
 
 /// The constraints of the tables that a statement writes.
-pub(super) fn of_writes(tables: &[UsedTable<'_>]) -> Result<Vec<Check>, Error> {
+pub(super) fn of_writes(tables: &[UsedTable<'_>], version: ClusterVersion) -> Result<Vec<Check>, Error> {
     let mut checks = Vec::new();
     for (index, used) in tables.iter().enumerate().filter(|(_, used)| used.is_written && used.table.has_checks()) {
         for column in &used.table.columns {
-            for constraint in used.table.constraints(column)? {
-                let check = Check {
-                    table: index,
-                    column: column.id,
-                    is_static: column.kind == ColumnKind::Static,
-                    name: column.name.clone(),
-                    rule: rule(column, &constraint)?,
-                    text: Constraints { all: &[constraint], column: Some(&column.name) }.to_string(),
-                };
-                for rule in excluding_nan(&column.ty, &check.rule) {
-                    checks.push(Check { rule, ..check.clone() });
-                }
-                checks.push(check);
-            }
+            checks.extend(of_column(index, used.table, column, version)?);
         }
+    }
+    Ok(checks)
+}
+
+/// The constraints of one column of `table`, which has this `index` in its plan.
+pub(crate) fn of_column(
+    index: usize,
+    table: &Table,
+    column: &Column,
+    version: ClusterVersion,
+) -> Result<Vec<Check>, Error> {
+    let mut checks = Vec::new();
+    for constraint in table.constraints(column)? {
+        let check = Check {
+            table: index,
+            column: column.id,
+            is_static: column.kind == ColumnKind::Static,
+            name: column.name.clone(),
+            rule: rule(column, &constraint)?,
+            allows_null: version >= ClusterVersion::V7 && constraint.kind != ConstraintKind::NotNull,
+            text: Constraints { all: &[constraint], column: Some(&column.name) }.to_string(),
+        };
+        for rule in excluding_nan(&column.ty, &check.rule) {
+            checks.push(Check { rule, ..check.clone() });
+        }
+        checks.push(check);
     }
     Ok(checks)
 }

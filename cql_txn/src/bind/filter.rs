@@ -72,6 +72,10 @@ impl Binder<'_> {
                     format!("LIKE needs text, but column {name} has type {}", spec.ty.cql_name()),
                 ));
             }
+            (RelationTest::IsNull | RelationTest::NotNull, _) => {
+                super::require_v7(self.version, "a test for null in WHERE", at)?;
+                (FilterKind::IsNull, relation.test == RelationTest::NotNull, Choices::Each(Vec::new()))
+            }
             _ => return Err(Error::invalid(at, "token() cannot be restricted in this statement")),
         };
         if self.template.logic.inputs.len() > known_references {

@@ -2,11 +2,13 @@
 
 mod check;
 mod counter;
+mod defaults;
 mod derived;
 mod expression;
 mod filter;
 mod function;
 mod index;
+mod job;
 mod json;
 mod label;
 mod literal;
@@ -27,6 +29,8 @@ mod transaction;
 mod unique;
 mod view;
 
+pub(crate) use check::of_column as checks_of_column;
+pub(crate) use job::RowWrite;
 pub use prepared::{Action, Bound, ColumnSpec, Prepared, TableAccess};
 pub(crate) use view::view_filters;
 
@@ -36,7 +40,7 @@ use crate::plan::{Header, Name, PlanColumn, PlanTable};
 use crate::program::ViewsAndImages;
 use crate::template::{ItemUse, Source, TableUse, Template};
 use cql_schema::{Column, ColumnKind, Keyspace, Schema, Storage, Table, resolve};
-use cql_syntax::ast::{Marker, Select, Statement, StatementKind, Term};
+use cql_syntax::ast::{JobAction, JobStatement, Marker, Select, Statement, StatementKind, Term};
 use cql_value::error::{At, Error};
 use cql_value::{Type, parts};
 use expression::Scope;
@@ -60,17 +64,31 @@ pub fn prepare_at(
     keyspace: Option<&str>,
     version: ClusterVersion,
 ) -> Result<Prepared, Error> {
-    if let Some(mut action) = schema_action(&statement.kind, schema, keyspace)? {
+    if let StatementKind::Job(JobStatement { name, action }) = &statement.kind {
+        require_v7(version, "a job", name.name.at)?;
+        if let JobAction::Create { if_not_exists, options, change } = action {
+            if let Some(marker) = statement.markers.first() {
+                return Err(Error::invalid(marker.at, "the statement of a job cannot contain bind markers"));
+            }
+            return job::create(name, (*if_not_exists, options), change, schema, keyspace);
+        }
+    }
+    if let Some(mut action) = schema_action(&statement.kind, schema, keyspace, &statement.markers)? {
         if let Action::Ddl(ddl) = &mut action {
+            ddl.v7_feature().map_or(Ok(()), |feature| require_v7(version, feature, At::NOWHERE))?;
             view::check_new(ddl, schema)?;
+            defaults::check_new(ddl, schema)?;
+            if version >= ClusterVersion::V7 {
+                ddl.raise_to_v7(
+                    schema,
+                    matches!(&statement.kind, StatementKind::AlterTable(alter) if alter.skips_rows()),
+                );
+            }
             if let Some(restated) = ddl.restating_strict(schema, version) {
                 *ddl = restated;
             }
         }
-        return match statement.markers.first() {
-            Some(marker) => Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers")),
-            None => Ok(Prepared::without_template(action, schema.version).with_clauses(&statement.kind, keyspace)),
-        };
+        return Ok(Prepared::without_template(action, schema.version).with_clauses(&statement.kind, keyspace));
     }
     let mut binder = Binder { version, ..Binder::new(schema, keyspace, &statement.markers) };
     let result = match &statement.kind {
@@ -85,7 +103,7 @@ pub fn prepare_at(
     };
     binder.check_storage()?;
     binder.refuse_late_failure()?;
-    let checks = check::of_writes(&binder.tables)?;
+    let checks = check::of_writes(&binder.tables, version)?;
     let written = binder.tables.iter().filter(|used| used.is_written).map(|used| (used.keyspace, used.table));
     let views_and_images = ViewsAndImages::of(schema, written)?;
     let refusal = binder.refusal.take();
@@ -94,6 +112,14 @@ pub fn prepare_at(
         snapshot::check_tables(prepared.template())?;
     }
     refusal.map_or(Ok(prepared), Err)
+}
+
+/// Fails unless all nodes can run `feature`.
+fn require_v7(version: ClusterVersion, feature: &str, at: At) -> Result<(), Error> {
+    if version >= ClusterVersion::V7 {
+        return Ok(());
+    }
+    Err(Error::invalid(at, format!("{feature} needs cluster version 7; finish the upgrade of all nodes first")))
 }
 
 /// Prepares a SELECT on a table of `schema` whose rows the caller passes to [`Prepared::select_from`].
@@ -139,7 +165,7 @@ struct UsedLet<'a> {
 struct Binder<'a> {
     schema: &'a Schema,
     keyspace: Option<&'a str>,
-    /// Affects the rule for an overflow. Everything else follows the version at which values are bound.
+    /// Decides which rules and features apply. The format of a plan follows the version at which values are bound.
     version: ClusterVersion,
     markers: &'a [Marker],
     variables: Vec<Option<ColumnSpec>>,
@@ -356,7 +382,19 @@ pub(crate) fn has_decimal(ty: &Type) -> bool {
 }
 
 /// Resolves a DDL or USE statement; returns `None` for any other statement.
-fn schema_action(kind: &StatementKind, schema: &Schema, keyspace: Option<&str>) -> Result<Option<Action>, Error> {
+fn schema_action(
+    kind: &StatementKind,
+    schema: &Schema,
+    keyspace: Option<&str>,
+    markers: &[Marker],
+) -> Result<Option<Action>, Error> {
+    let takes_values = matches!(
+        kind,
+        StatementKind::Select(_) | StatementKind::Mutation(_) | StatementKind::Batch(_) | StatementKind::Transaction(_)
+    );
+    if let Some(marker) = markers.first().filter(|_| !takes_values) {
+        return Err(Error::syntax(marker.at, "a schema statement cannot contain bind markers"));
+    }
     let StatementKind::Use(name) = kind else {
         return Ok(resolve::ddl(kind, schema, keyspace, check::stored_text)?.map(Action::Ddl));
     };

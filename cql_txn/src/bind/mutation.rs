@@ -101,6 +101,7 @@ impl Binder<'_> {
         let kind = if restricted.is_every_row { WriteKind::Insert } else { WriteKind::Update };
         self.own_condition(table, &restricted, insert.condition.as_ref(), &insert.using)?;
         let times = self.times(table, &insert.using)?;
+        self.complete_rows(table, &restricted, &mut assignments, true, insert.at)?;
         self.keep_key(table, &restricted, &mut assignments, insert.at);
         self.write(kind, restricted, times, assignments, insert.at);
         Ok(())
@@ -158,6 +159,7 @@ impl Binder<'_> {
         }
         let times = self.times(table, &update.using)?;
         self.check_ttl_of_parts(table, &update.using, &assignments);
+        self.complete_rows(table, &restricted, &mut assignments, false, update.at)?;
         self.keep_key(table, &restricted, &mut assignments, update.at);
         self.write(WriteKind::Update, restricted, times, assignments, update.at);
         Ok(())
@@ -344,7 +346,7 @@ impl Binder<'_> {
         Err(Error::invalid(name.at, message))
     }
 
-    fn set(&self, table: usize, column: usize, operand: OperandUse, at: At) -> AssignmentUse {
+    pub(super) fn set(&self, table: usize, column: usize, operand: OperandUse, at: At) -> AssignmentUse {
         let is_static = self.tables[table].is_static(column);
         AssignmentUse {
             column,
@@ -450,7 +452,7 @@ impl Binder<'_> {
     }
 
     /// Adds the read of the column's old value, and returns its index.
-    fn old_value(&mut self, table: usize, restricted: &Restricted, column: usize) -> usize {
+    pub(super) fn old_value(&mut self, table: usize, restricted: &Restricted, column: usize) -> usize {
         // This read needs no SELECT permission, because the client never sees the value.
         let ty = &self.column_at(table, column).ty;
         let with_ttl = [column, column | usize::from(TIME_TO_LIVE)];

@@ -132,10 +132,15 @@ impl<'a> Binder<'a> {
     /// Resolves the column of a relation. The columns of a tuple must be consecutive clustering columns.
     pub(super) fn restricted_column(&mut self, table: usize, relation: &Relation) -> Result<usize, Error> {
         if matches!(relation.test, RelationTest::IsNull | RelationTest::NotNull) {
-            let message = "WHERE takes IS NULL and IS NOT NULL only to define a view or unique index, or to repeat \
-                           the filter of a built unique index beside '=' on all its columns";
+            let message = "here WHERE takes IS NULL and IS NOT NULL only to repeat the filter of a built unique index, \
+                           beside '=' on all its columns; a SELECT with ALLOW FILTERING and a job take any";
             return Err(Error::invalid(relation.column.at, message));
         }
+        self.filtered_column(table, relation)
+    }
+
+    /// Like [`Self::restricted_column`], where the relation may be tested row by row.
+    pub(super) fn filtered_column(&mut self, table: usize, relation: &Relation) -> Result<usize, Error> {
         let first = self.column(table, &relation.column)?;
         let RelationTest::Tuple(names, _) = &relation.test else { return Ok(first) };
         for (expected, name) in (first..).zip(names) {
@@ -203,8 +208,11 @@ impl<'a> Binder<'a> {
                 ));
             }
             if !self.tables[table].is_key(column) {
-                let message =
-                    format!("column {} is not part of the primary key and cannot be restricted here", name.text);
+                let message = format!(
+                    "column {} is not part of the primary key and cannot be restricted here; to change rows by any \
+                     condition, write CREATE JOB name AS and the statement",
+                    name.text
+                );
                 return Err(Error::invalid(name.at, message));
             }
             let Some((comparison, new)) = Given::of(column, &relation.test) else {

@@ -15,7 +15,7 @@ use cql_schema::{Schema, Storage, schema_key};
 use cql_syntax::ast::{AlterTable, Alteration, CopyTable, StatementKind};
 use cql_value::Type;
 use cql_value::error::{At, Error};
-use protocol::{Blob, ClusterVersion, Key, Semantics, Timestamp, TxnId, TxnKind};
+use protocol::{Blob, ClusterVersion, Key, Micros, Semantics, Timestamp, TxnId, TxnKind};
 use std::cell::OnceCell;
 
 /// Binding is costly beyond this many bytes, units of work, or statements with IN on their partition key.
@@ -158,6 +158,16 @@ impl Bound {
         }
     }
 
+    /// The transaction of a schema statement.
+    /// The transaction that runs `ddl`, apart from its effect on grants.
+    pub fn of_ddl(ddl: &Ddl, schema: &Schema) -> Result<Self, Error> {
+        let mut keys = vec![schema_key(schema.largest_group)];
+        if let Ddl::Job { id, .. } = ddl {
+            keys.push(crate::program::job::text_key(schema, *id));
+        }
+        Ok(Self::of(TxnKind::Write, keys, ddl.encode(schema)?))
+    }
+
     /// Attaches a request id, so that retries take effect only once. Fails for DDL.
     pub fn once(mut self, once: &Once) -> Result<Self, Error> {
         match &mut self.program {
@@ -223,6 +233,10 @@ impl Prepared {
             }
             _ => self,
         }
+    }
+
+    pub(super) fn with_accesses(self, accesses: &[TableAccess]) -> Self {
+        Self { accesses: accesses.to_vec(), ..self }
     }
 
     /// The USING TIMESTAMP of a statement that drops columns.
@@ -397,8 +411,13 @@ impl Prepared {
             Action::Ddl(ddl) => {
                 let time = self.drop_time.or(moment.map(|moment| moment.micros.cast_signed()));
                 let dated = time.and_then(|micros| ddl.dropping_at(micros));
-                let ddl = dated.as_ref().unwrap_or(ddl);
-                Ok(self.bound(vec![schema_key(schema.largest_group)], ddl.encode(schema)?, TxnKind::Write))
+                let started = || {
+                    let Moment { micros, random } = *moment?;
+                    let retaining =
+                        ddl.retaining_from(schema, Micros(micros)).filter(|_| version >= ClusterVersion::V7);
+                    retaining.or_else(|| ddl.starting_at(micros, u128::from_be_bytes(random) as u64))
+                };
+                Bound::of_ddl(dated.or_else(started).as_ref().unwrap_or(ddl), schema)
             }
             Action::Txn if self.extras.is_empty() && self.template.shape.is_none() => {
                 self.bind_found(values, &[], version, bytes_max)

@@ -35,7 +35,7 @@ impl Binder<'_> {
         let columns = select
             .relations
             .iter()
-            .map(|relation| self.restricted_column(table, relation))
+            .map(|relation| self.filtered_column(table, relation))
             .collect::<Result<Vec<_>, _>>()?;
         let is_keyed = self.keyed(table, select, &columns, is_scan);
         // An index makes ALLOW FILTERING unnecessary if it serves all that the primary key does not.

@@ -1,6 +1,7 @@
 //! Refuses the statements that quorum and hardened tables cannot serve.
 
 use super::{Binder, UsedTable};
+use crate::plan::Op;
 use cql_schema::Storage;
 use cql_value::error::Error;
 use cql_value::quote_name;
@@ -41,6 +42,11 @@ impl Binder<'_> {
             // A duplicate, or a limit on keys or size, would fail one part of the batch after others have been applied.
             if other.table.has_views_or_images() {
                 return Err(invalid(format!("{refusal}, which has a view, a unique index or row images")));
+            }
+            if self.template.writes.iter().flat_map(|write| &write.assignments).any(|of| of.op == Op::Ensure) {
+                return Err(invalid(format!(
+                    "{refusal}, unless it gives constants to the columns with DEFAULT or NOT NULL"
+                )));
             }
             // A replay of the batch could otherwise undo a later deletion.
             if !other.table.keeps_deletions() {

@@ -7,7 +7,7 @@ use crate::plan;
 use crate::template::{ConditionUse, ReferenceUse, Source, TestUse, compared_with_null};
 use cql_schema::ColumnKind;
 use cql_syntax::ast::{
-    BodyStatement, Branch, Comparison, Condition, ConditionTest, Part, Reference, Returning, Term, TermKind,
+    BodyStatement, Branch, Comparison, Condition, ConditionTest, Name, Part, Reference, Returning, Term, TermKind,
     Transaction,
 };
 use cql_value::arithmetic::common_type;
@@ -98,6 +98,11 @@ impl<'a> Binder<'a> {
             Condition::All(parts) => parts.iter().map(plain).collect(),
             one => Some(vec![plain(one)?]),
         }
+    }
+
+    /// Lets the writes apply only if the LET with this name has found no row.
+    pub(super) fn require_null(&mut self, name: &Name) -> Result<(), Error> {
+        self.plain_test(PlainTest::Null(Reference { name: name.clone(), column: None, part: None }, true))
     }
 
     fn plain_test(&mut self, test: PlainTest<'_>) -> Result<(), Error> {

@@ -118,7 +118,7 @@ fn bind_filters<'a>(
             FilterKind::Tuple(comparison, width) => of_key.push(key_filter(comparison, Some(width), values)),
             FilterKind::Contains => others.push(filter_of(column, ColumnTest::Contains, is_negated, values)),
             FilterKind::ContainsKey => others.push(filter_of(column, ColumnTest::ContainsKey, is_negated, values)),
-            FilterKind::Entry | FilterKind::Like | FilterKind::Analyzed(..) => {
+            FilterKind::Entry | FilterKind::Like | FilterKind::Analyzed(..) | FilterKind::IsNull => {
                 let message = "a view or unique index filters only with comparisons, IN, CONTAINS and tests for null";
                 return Err(Error::invalid(At::NOWHERE, message));
             }

@@ -361,6 +361,7 @@ impl<'a> Context<'a> {
             4 => Op::Put,
             5 if self.is_v2() => Op::Delete,
             6 if self.is_v2() => Op::KeepKey,
+            7 if self.is_v2() => Op::Ensure,
             _ => return None,
         };
         let value = match from.u8()? {

@@ -8,7 +8,8 @@ use cql_value::{Analyzer, Type, components, element, entries};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// A restriction on one column, or on consecutive clustering columns. A null column never passes.
+/// A restriction on one column, or on consecutive clustering columns. A null column passes only
+/// [`FilterKind::IsNull`].
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Filter<'a> {
     pub(crate) column: usize,
@@ -32,12 +33,15 @@ pub(crate) enum FilterKind {
     Like,
     /// `=`, IN, CONTAINS or CONTAINS KEY on analyzed text.
     Analyzed(IndexTarget, Analyzer),
+    /// There is no value. From cluster version 7.
+    IsNull,
 }
 
 const ENTRY: u8 = 12;
 const LIKE: u8 = 13;
 /// The number of the target and the flags of the analyzer follow.
 const ANALYZED: u8 = 14;
+const IS_NULL: u8 = 15;
 /// Flag in the code of a comparison: the number of columns follows.
 const TUPLE: u8 = 0x40;
 const NEGATED: u8 = 0x80;
@@ -50,7 +54,7 @@ impl Filter<'_> {
 
     /// Whether a row passes. `column` returns the type and value of one of its columns.
     pub(crate) fn passes<'r>(&self, column: impl Fn(usize) -> (&'r Type, Datum<'r>)) -> bool {
-        let (ty, Some(value)) = column(self.column) else { return false };
+        let (ty, Some(value)) = column(self.column) else { return self.kind == FilterKind::IsNull && !self.is_negated };
         let any = |holds: &dyn Fn(&[u8]) -> bool| self.values.iter().any(|wanted| holds(wanted));
         let holds = match (self.kind, &self.values[..]) {
             (FilterKind::Compare(comparison), _) => any(&|wanted| comparison.holds(ty.compare(&value, wanted))),
@@ -66,6 +70,7 @@ impl Filter<'_> {
                 None => return false,
             },
             (FilterKind::Entry, _) => return false,
+            (FilterKind::IsNull, _) => false,
             (FilterKind::Analyzed(target, analyzer), _) => any(&|wanted| {
                 let wanted = analyzer.apply(wanted);
                 texts_of(ty, target, &value).into_iter().any(|text| analyzer.apply(text) == wanted)
@@ -85,6 +90,7 @@ impl Filter<'_> {
             FilterKind::ContainsKey => CONTAINS_KEY,
             FilterKind::Entry => ENTRY,
             FilterKind::Like => LIKE,
+            FilterKind::IsNull => IS_NULL,
             FilterKind::Analyzed(..) => ANALYZED,
         };
         out.push(if self.is_negated { code | NEGATED } else { code });
@@ -107,6 +113,7 @@ impl FilterKind {
             CONTAINS_KEY => Self::ContainsKey,
             ENTRY => Self::Entry,
             LIKE => Self::Like,
+            IS_NULL => Self::IsNull,
             ANALYZED => Self::Analyzed(*IndexTarget::ALL.get(usize::from(from.u8()?))?, Analyzer(from.u8()?)),
             code if code & TUPLE != 0 => {
                 Self::Tuple(comparison(code & !TUPLE)?, from.count().filter(|width| *width <= width_max)?)

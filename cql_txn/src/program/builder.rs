@@ -1,4 +1,4 @@
-//! Builds materialized views and unique indexes while their base tables take writes.
+//! Builds materialized views and unique indexes, and runs jobs, while their tables take writes.
 //!
 //! Before each stage of a [`Build`] does its work, every write that was bound for the stage before must have finished or
 //! be refused. The copy then lists the base's partitions in token order, and adds their rows to the view in transactions
@@ -12,24 +12,34 @@
 //!
 //! A unique index stays announced until the logged batches from before it have ended, because it could reject their replays.
 //!
+//! A [`Job`] walks its table in the same way, but keeps its position in a row of its own. One that checks a new constraint
+//! first waits, as a build does, until the writers that lack the constraint are gone.
+//!
 //! The builder also confirms each [`Fence`] of a base, and keeps the values of rows out of the schema.
 
 mod copy;
+mod listing;
+mod walk;
 
 use super::duplicates;
+use crate::roles::Catalog;
 use crate::{Bound, Outcome, decode_result};
 use copy::{Copy, Progress};
-use cql_schema::ddl::{Ddl, ViewChange};
-use cql_schema::{Build, Fence, Keyspace, Schema, Table, schema_key};
+use cql_schema::ddl::{Ddl, JobChange, ViewChange};
+use cql_schema::{Build, Fence, Job, JobState, JobWork, Keyspace, Schema, Table};
 use protocol::message::{KeysListed, ListKeys};
-use protocol::{Blob, Micros, TableId, TxnKind};
+use protocol::{Blob, Micros, TableId};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use walk::{Next, Subject, Walk};
 
 /// Each report of progress is a change of the schema, after which all statements are prepared again.
 const REPORT_PERIOD: Micros = Micros::from_secs(5);
 const RETRY_PAUSE: Micros = Micros::from_millis(200);
 /// By then the replicas that are up know that a table has lost its last view.
 const RELEASE_DELAY: Micros = Micros::from_secs(5);
+/// By then the writes that were bound before a column was dropped have ended.
+const ERASE_DELAY: Micros = Micros::from_secs(60);
 
 /// How long a builder waits for the one of the lowest rank: to report on a copy, and to take any other step.
 const COPY_TIMEOUT: Micros = Micros(3 * REPORT_PERIOD.0);
@@ -73,7 +83,26 @@ enum Stage {
     Releasing,
     /// The stored reason of a failure quotes values.
     Redacting,
+    /// The table has this many dropped columns, and needs a job that erases their values.
+    Unerased(u16),
+    /// A job is in this run, and perhaps being cancelled.
+    Walking(u32, JobState),
 }
+
+/// Under which rights a [`Builder`] runs jobs.
+#[derive(Clone, Debug, Default)]
+pub enum JobRights {
+    /// It runs none, because some node could not execute them, or because the roles may be outdated.
+    #[default]
+    None,
+    /// Logins are off.
+    Unchecked,
+    /// A client's job needs the permissions of its role.
+    Of(Arc<Catalog>),
+}
+
+/// The table, and the id of its job or zero.
+type AssignmentId = (TableId, u64);
 
 /// What a task is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -95,7 +124,7 @@ enum Lead {
 
 /// The work for one table at one stage.
 #[derive(Debug)]
-struct Job {
+struct Assignment {
     keyspace: String,
     name: String,
     stage: Stage,
@@ -103,6 +132,10 @@ struct Job {
     version: u64,
     /// Present once the writers of the stage before are gone.
     copy: Option<Copy>,
+    /// The name of the job and its state in the schema, if that is the work.
+    job: Option<(String, Job)>,
+    /// Like `copy`, for a job.
+    walk: Option<Walk>,
     has_stored_duplicates: bool,
     /// Whether it is an announced unique index on a table that logged batches may have written.
     awaits_batches: bool,
@@ -119,20 +152,21 @@ pub struct Builder {
     /// Bytes per second.
     rate: u64,
     rank: u64,
-    /// Selects its jobs.
+    /// Selects its assignments.
     takes: fn(Stage) -> bool,
-    jobs: BTreeMap<TableId, Job>,
-    /// The version of the schema that has those jobs.
+    assignments: BTreeMap<AssignmentId, Assignment>,
+    /// The version of the schema that has those assignments.
     listed_version: u64,
     /// The version that its last change of the schema has seen. It decides nothing by an older one.
     seen_version: u64,
-    /// The job of the last task, and its purpose.
-    last: (TableId, Purpose),
+    /// The assignment of the last task, and its purpose.
+    last: (AssignmentId, Purpose),
     /// When it was last polled, and so when the task in flight began.
     polled_at: Micros,
     resume_at: Micros,
     /// See [`Self::set_batches_ended`].
     batches_ended: u64,
+    job_rights: JobRights,
 }
 
 fn stage_of(table: &Table) -> Option<Stage> {
@@ -143,8 +177,17 @@ fn stage_of(table: &Table) -> Option<Stage> {
         Build::Announced => Some(Stage::Announced),
         Build::Copying { .. } => Some(Stage::Copying),
         build if build.quoting_reason().is_some() => Some(Stage::Redacting),
-        _ => (table.is_followed() && !table.has_views_or_images()).then_some(Stage::Releasing),
+        _ if table.is_followed() && !table.enforces_generation() => Some(Stage::Releasing),
+        _ => table.unerased_columns().map(Stage::Unerased),
     }
+}
+
+/// All work for a table, each with the progress that the schema has of it.
+fn stages_of(table: &Table) -> impl Iterator<Item = (Stage, Build, Option<(String, Job)>)> {
+    let jobs = table.jobs().filter(|(_, job)| job.state.is_active());
+    let jobs = jobs
+        .map(|(name, job)| (Stage::Walking(job.run, job.state), job.progress.as_build(), Some((name.to_owned(), job))));
+    stage_of(table).map(|stage| (stage, table.build(), None)).into_iter().chain(jobs)
 }
 
 fn may_reject_batches(keyspace: &Keyspace, view: &Table) -> bool {
@@ -160,12 +203,13 @@ impl Builder {
             rank: 0,
             takes: |_| true,
             polled_at: Micros(0),
-            jobs: BTreeMap::new(),
+            assignments: BTreeMap::new(),
             listed_version: 0,
             seen_version: 0,
             last: Default::default(),
             resume_at: Micros(0),
             batches_ended: u64::MAX,
+            job_rights: JobRights::None,
         }
     }
 
@@ -183,6 +227,11 @@ impl Builder {
         self.rate = rate.max(1);
     }
 
+    /// Lets it run jobs, or stops that.
+    pub fn set_job_rights(&mut self, rights: JobRights) {
+        self.job_rights = rights;
+    }
+
     /// Sets the number of nodes that are up and have a lower id.
     pub fn set_rank(&mut self, rank: usize) {
         self.rank = rank as u64;
@@ -195,48 +244,68 @@ impl Builder {
 
     /// The lowest version of the schema for whose older batches a build waits.
     pub fn awaited_batches(&self) -> Option<u64> {
-        let awaited = self.jobs.values().filter(|job| job.awaits_batches).map(|job| job.version);
+        let awaited = self
+            .assignments
+            .values()
+            .filter(|assignment| assignment.awaits_batches)
+            .map(|assignment| assignment.version);
         awaited.filter(|version| *version > self.batches_ended).min()
     }
 
-    /// Whether it works on a build or a fence. [`Self::poll`] is then due every few milliseconds.
+    /// Whether it works on a build, a job or a fence. [`Self::poll`] is then due every few milliseconds.
     pub fn is_busy(&self) -> bool {
-        let is_urgent = |job: &Job| !matches!(job.stage, Stage::Releasing | Stage::Redacting);
-        self.jobs.values().any(|job| is_urgent(job) && job.is_turn_of(self.rank, self.polled_at))
+        let is_urgent = |assignment: &Assignment| {
+            !matches!(assignment.stage, Stage::Releasing | Stage::Redacting | Stage::Unerased(_))
+        };
+        self.assignments
+            .values()
+            .any(|assignment| is_urgent(assignment) && assignment.is_turn_of(self.rank, self.polled_at))
     }
 
-    fn list_jobs(&mut self, now: Micros, schema: &Schema) {
+    fn list_assignments(&mut self, now: Micros, schema: &Schema) {
         if std::mem::replace(&mut self.listed_version, schema.version) == schema.version {
             return;
         }
-        let mut known = std::mem::take(&mut self.jobs);
+        let mut known = std::mem::take(&mut self.assignments);
         // A restore installs its tables before it has loaded their rows.
         for (keyspace, table) in schema.tables().filter(|(keyspace, _)| Keyspace::staged_by(&keyspace.name).is_none()) {
-            let Some(stage) = stage_of(table).filter(|stage| (self.takes)(*stage)) else { continue };
-            let is_same = |job: &Job| job.stage == stage && job.keyspace == keyspace.name && job.name == table.name;
-            let has_announced =
-                known.get(&table.id).is_some_and(|job| job.stage == Stage::Announced && job.lead == Lead::Own);
-            let due = if stage == Stage::Releasing { now + RELEASE_DELAY } else { now };
-            let mut job = known.remove(&table.id).filter(is_same).unwrap_or_else(|| Job {
-                keyspace: keyspace.name.clone(),
-                name: table.name.clone(),
-                stage,
-                version: schema.version,
-                copy: None,
-                has_stored_duplicates: false,
-                awaits_batches: stage == Stage::Announced && may_reject_batches(keyspace, table),
-                due,
-                reported_at: now,
-                stored: (table.build(), due),
-                lead: if has_announced { Lead::Own } else { Lead::Unknown },
-            });
-            if job.stored.0 != table.build() {
-                job.stored = (table.build(), now);
-                if job.copy.as_ref().is_none_or(|copy| copy.is_behind(&job.stored.0)) {
-                    job.lead = Lead::Other;
+            for (stage, progress, job) in stages_of(table).filter(|(stage, ..)| (self.takes)(*stage)) {
+                let id = (table.id, job.as_ref().map_or(0, |(_, job)| job.id));
+                let is_same =
+                    |of: &Assignment| of.stage == stage && of.keyspace == keyspace.name && of.name == table.name;
+                let has_announced =
+                    known.get(&id).is_some_and(|of| of.stage == Stage::Announced && of.lead == Lead::Own);
+                let due = match stage {
+                    Stage::Releasing => now + RELEASE_DELAY,
+                    Stage::Unerased(_) => now + ERASE_DELAY,
+                    _ => now,
+                };
+                let mut assignment = known.remove(&id).filter(is_same).unwrap_or_else(|| Assignment {
+                    keyspace: keyspace.name.clone(),
+                    name: table.name.clone(),
+                    stage,
+                    version: schema.version,
+                    copy: None,
+                    job: None,
+                    walk: None,
+                    has_stored_duplicates: false,
+                    awaits_batches: stage == Stage::Announced && may_reject_batches(keyspace, table),
+                    due,
+                    reported_at: now,
+                    stored: (progress.clone(), due),
+                    lead: if has_announced { Lead::Own } else { Lead::Unknown },
+                });
+                if assignment.stored.0 != progress {
+                    let has_got_there = assignment.copy.as_ref().is_some_and(|copy| !copy.is_behind(&progress))
+                        || assignment.walk.as_ref().is_some_and(|walk| walk.progress().as_build() >= progress);
+                    assignment.stored = (progress, now);
+                    if !has_got_there {
+                        assignment.lead = Lead::Other;
+                    }
                 }
+                assignment.job = job;
+                self.assignments.insert(id, assignment);
             }
-            self.jobs.insert(table.id, job);
         }
     }
 
@@ -250,44 +319,59 @@ impl Builder {
         schema: &Schema,
         is_enforced: &dyn Fn(u8, &[TableId], Awaited) -> bool,
     ) -> Option<BuildTask> {
-        self.list_jobs(now, schema);
+        self.list_assignments(now, schema);
         self.polled_at = now;
         if schema.version < self.seen_version {
             return None;
         }
-        // The rate limits only the copies, because writes may wait for a fence.
-        let is_paced = |job: &Job| job.stage == Stage::Copying && now < self.resume_at;
-        let is_due = |job: &Job| job.due <= now && !is_paced(job) && job.is_turn_of(self.rank, now);
-        let mut due = Vec::from_iter(self.jobs.iter_mut().filter(|(_, job)| is_due(job)));
+        // The rate limits only the copies and the jobs, because writes may wait for a fence.
+        let is_paced = |assignment: &Assignment| {
+            matches!(assignment.stage, Stage::Copying | Stage::Walking(..)) && now < self.resume_at
+        };
+        let is_due = |assignment: &Assignment| {
+            assignment.due <= now && !is_paced(assignment) && assignment.is_turn_of(self.rank, now)
+        };
+        let mut due = Vec::from_iter(self.assignments.iter_mut().filter(|(_, assignment)| is_due(assignment)));
         due.sort_by_key(|(id, _)| **id <= self.last.0);
-        for (id, job) in due {
-            let keyspace = &schema.keyspaces[&job.keyspace];
-            let table = &keyspace.tables[&job.name];
-            let awaited = match job.stage {
-                Stage::Fencing(Fence::Readers(_)) => Awaited::Drops(job.version),
-                _ => Awaited::Generations(job.version),
+        for (id, assignment) in due {
+            let keyspace = &schema.keyspaces[&assignment.keyspace];
+            let table = &keyspace.tables[&assignment.name];
+            if let Stage::Walking(..) | Stage::Unerased(_) = assignment.stage {
+                let subject = (schema, keyspace, table);
+                let Some((purpose, task)) = assignment.job_task(now, subject, &self.job_rights, is_enforced) else {
+                    continue;
+                };
+                self.last = (*id, purpose);
+                return Some(task);
+            }
+            let awaited = match assignment.stage {
+                Stage::Fencing(Fence::Readers(_)) => Awaited::Drops(assignment.version),
+                _ => Awaited::Generations(assignment.version),
             };
             // The table whose writes must know of the change.
-            let written = match job.stage {
+            let written = match assignment.stage {
                 Stage::Fencing(Fence::Readers(_)) => None,
                 Stage::Fencing(_) => Some(table.id),
                 _ => table.view().and_then(|view| Some(keyspace.tables.get(view.base)?.id)),
             };
-            let mut change = match job.stage {
+            let mut change = match assignment.stage {
                 Stage::Releasing => ViewChange::Release,
                 Stage::Redacting => ViewChange::Redact,
-                _ if job.awaits_batches && job.version > self.batches_ended => continue,
-                _ if job.copy.is_none() && !is_enforced(keyspace.group_of(table), written.as_slice(), awaited) => {
+                Stage::Walking(..) | Stage::Unerased(_) => unreachable!("jobs are handled above"),
+                _ if assignment.awaits_batches && assignment.version > self.batches_ended => continue,
+                _ if assignment.copy.is_none()
+                    && !is_enforced(keyspace.group_of(table), written.as_slice(), awaited) =>
+                {
                     continue;
                 }
-                Stage::Fencing(fence) => ViewChange::Confirm(*id, fence),
-                Stage::Announced => ViewChange::Advance(*id, Build::Copying { through: None, rows: 0 }),
-                Stage::Copying => match job.copy_next(now, schema, keyspace, table) {
+                Stage::Fencing(fence) => ViewChange::Confirm(id.0, fence),
+                Stage::Announced => ViewChange::Advance(id.0, Build::Copying { through: None, rows: 0 }),
+                Stage::Copying => match assignment.copy_next(now, schema, keyspace, table) {
                     Progress::Task(task) => {
                         self.last = (*id, Purpose::Copy);
                         return Some(task);
                     }
-                    Progress::Reached(build) => ViewChange::Advance(*id, build),
+                    Progress::Reached(build) => ViewChange::Advance(id.0, build),
                 },
             };
             let build = match &mut change {
@@ -295,16 +379,16 @@ impl Builder {
                 _ => table.build(),
             };
             // A client that learns of the failure must find the values that the schema lacks.
-            if let Some(reason) = build.quoting_reason().filter(|_| !job.has_stored_duplicates)
+            if let Some(reason) = build.quoting_reason().filter(|_| !assignment.has_stored_duplicates)
                 && let Ok(bound) = duplicates::store(schema, keyspace, table, reason)
             {
                 self.last = (*id, Purpose::Duplicates);
                 return Some(BuildTask::Transact(bound));
             }
             self.last = (*id, Purpose::Schema);
-            let ddl = Ddl::View { keyspace: job.keyspace.clone(), base: None, name: job.name.clone(), change };
-            let body = ddl.encode(schema).ok()?;
-            return Some(BuildTask::Transact(Bound::of(TxnKind::Write, vec![schema_key(schema.largest_group)], body)));
+            let ddl =
+                Ddl::View { keyspace: assignment.keyspace.clone(), base: None, name: assignment.name.clone(), change };
+            return Some(BuildTask::Transact(Bound::of_ddl(&ddl, schema).ok()?));
         }
         None
     }
@@ -312,36 +396,36 @@ impl Builder {
     /// Takes the result of the task in flight.
     pub fn on_result(&mut self, now: Micros, result: TaskResult) {
         let (id, purpose) = self.last;
-        // A copy whose tasks time out leaves the other jobs half of the time.
-        let yields = purpose == Purpose::Copy && self.jobs.len() > 1;
+        // A copy whose tasks time out leaves the other assignments half of the time.
+        let yields = purpose == Purpose::Copy && self.assignments.len() > 1;
         let pause = if yields { RETRY_PAUSE.max(now - self.polled_at) } else { RETRY_PAUSE };
-        let Some(job) = self.jobs.get_mut(&id) else { return };
-        job.due = now + pause;
-        job.lead = Lead::Own;
+        let Some(assignment) = self.assignments.get_mut(&id) else { return };
+        assignment.due = now + pause;
+        assignment.lead = Lead::Own;
         if purpose == Purpose::Duplicates {
             if matches!(result, TaskResult::Executed(_)) {
-                job.has_stored_duplicates = true;
-                job.due = now;
+                assignment.has_stored_duplicates = true;
+                assignment.due = now;
             }
         } else if purpose == Purpose::Schema {
             if let TaskResult::Executed(result) = &result
                 && let Ok(Outcome::Schema(_, version)) = decode_result(result).map(|result| result.outcome)
             {
                 self.seen_version = version;
-                job.due = now;
+                assignment.due = now;
             }
-        } else if let Some(bytes) = job.copy.as_mut().and_then(|copy| copy.on_result(result)) {
-            job.due = now;
+        } else if let Some((bytes, period)) = assignment.on_work_result(result) {
+            assignment.due = self.polled_at + period;
             self.resume_at = now + Micros((bytes as u64).saturating_mul(1_000_000) / self.rate);
         }
     }
 }
 
-impl Job {
+impl Assignment {
     fn is_turn_of(&self, rank: u64, now: Micros) -> bool {
         // A successor's first report is due after one period, so the next one need not wait for a whole timeout.
         let (first, further) = match self.stage {
-            Stage::Copying => (COPY_TIMEOUT, REPORT_PERIOD + STEP_TIMEOUT),
+            Stage::Copying | Stage::Walking(..) => (COPY_TIMEOUT, REPORT_PERIOD + STEP_TIMEOUT),
             _ => (STEP_TIMEOUT, STEP_TIMEOUT),
         };
         let before = match self.lead {
@@ -350,6 +434,65 @@ impl Job {
             Lead::Other => rank.max(1),
         };
         before == 0 || now >= self.stored.1 + first + Micros((before - 1) * further.0)
+    }
+
+    /// Returns the bytes that the task has read, and how long after its start the next one is due; `None` if it has failed.
+    fn on_work_result(&mut self, result: TaskResult) -> Option<(usize, Micros)> {
+        match &mut self.walk {
+            Some(walk) => walk.on_result(result),
+            None => Some((self.copy.as_mut()?.on_result(result)?, Micros(0))),
+        }
+    }
+
+    /// The next task of its job, or the one that creates the job.
+    fn job_task(
+        &mut self,
+        now: Micros,
+        (schema, keyspace, table): (&Schema, &Keyspace, &Table),
+        rights: &JobRights,
+        is_enforced: &dyn Fn(u8, &[TableId], Awaited) -> bool,
+    ) -> Option<(Purpose, BuildTask)> {
+        let roles = match rights {
+            JobRights::None => return None,
+            JobRights::Unchecked => None,
+            JobRights::Of(catalog) => Some(&**catalog),
+        };
+        let change_job = |name: String, id, change| {
+            let ddl = Ddl::Job { keyspace: keyspace.name.clone(), name, id, written: None, change };
+            Some((Purpose::Schema, BuildTask::Transact(Bound::of_ddl(&ddl, schema).ok()?)))
+        };
+        if let Stage::Unerased(dropped) = self.stage {
+            let work = JobWork::Erase(dropped);
+            let create = JobChange::Create {
+                if_not_exists: true,
+                table: table.name.clone(),
+                work,
+                rate: None,
+                text: String::new(),
+            };
+            return change_job(
+                format!("erase_{}_{}", schema.version, table.id.0),
+                Job::id_at(schema.version, u16::MAX),
+                create,
+            );
+        }
+        let (name, job) = self.job.as_ref()?;
+        let awaits_writers = self.walk.is_none() && job.checked_column().is_some() && job.state == JobState::Running;
+        if awaits_writers && !is_enforced(keyspace.group_of(table), &[table.id], Awaited::Generations(self.version)) {
+            return None;
+        }
+        let walk = self.walk.get_or_insert_with(Walk::new);
+        if now >= self.reported_at + REPORT_PERIOD && walk.progress().as_build() > self.stored.0 {
+            self.reported_at = now;
+            return change_job(name.clone(), job.id, JobChange::Report(job.run, walk.progress(), JobState::Running));
+        }
+        match walk.next(Subject { schema, keyspace, table, job, roles }) {
+            Next::Task(task) => Some((Purpose::Copy, task)),
+            Next::Ended(progress, state) => {
+                change_job(name.clone(), job.id, JobChange::Report(job.run, progress, state))
+            }
+            Next::Wait => None,
+        }
     }
 
     fn copy_next(&mut self, now: Micros, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Progress {

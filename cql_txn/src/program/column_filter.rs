@@ -48,7 +48,7 @@ impl ColumnFilter {
         };
         let values = self.values.iter().map(|value| Cow::Borrowed(&**value)).collect();
         Filter { column: 0, kind, is_negated: self.is_negated, values }
-            .passes(|_| (&self.ty, Some(Cow::Borrowed(value))))
+            .passes(|_| (&self.ty, Some(self.ty.widened(value))))
     }
 
     /// Whether the column would pass if it had only this cell. Each element of a collection expires by itself.

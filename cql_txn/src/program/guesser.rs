@@ -2,11 +2,11 @@
 //!
 //! It has one transaction in flight at a time, and only the last can have an effect.
 
-use super::Program;
 use super::contention::{Admission, KeySet};
 use super::fetch::{Fetch, Footprint};
 use super::run::Run;
 use super::working_set::WorkingSet;
+use super::{Program, Step};
 use crate::plan::{Plan, PlanWrite};
 use crate::{Bound, Outcome, result};
 use cql_schema::{Pause, Schema};
@@ -125,7 +125,7 @@ impl Guesser {
     /// `program` was bound for the schema of this version. No transaction gets more than `keys_max` keys.
     pub fn new(mut program: Program, schema_version: u64, keys_max: usize) -> Self {
         let mut prefetches_all_rows = program.native.is_some();
-        let mut may_share = program.native.is_none();
+        let mut may_share = program.native.is_none() && !matches!(program.work.steps[..], [Step::Job(_)]);
         for plan in program.work.statements().filter_map(super::Statement::decode) {
             program.uses += 1 + plan.steps.uses();
             prefetches_all_rows |= program.work.views_and_images.need_scouting(&plan);
@@ -152,7 +152,8 @@ impl Guesser {
     /// Takes the views of a newer `schema`. Returns whether they differ, so that an attempt that was refused is worth
     /// repeating.
     pub fn follow(&mut self, schema: &Schema) -> Result<bool, Error> {
-        if schema.version <= self.schema_version {
+        // Its plans have the old constraints, so it must stay a write that replicas refuse once the rows are being checked.
+        if schema.version <= self.schema_version || self.program.work.views_and_images.lacks_constraint(schema) {
             return Ok(false);
         }
         self.schema_version = schema.version;

@@ -1,6 +1,7 @@
 //! Runs the steps of a program, to execute it or to guess its footprint.
 
 use super::fetch::Fetch;
+use super::job::Action;
 use super::maintain::Maintenance;
 use super::working_set::WorkingSet;
 use super::{Head, Step, Work, damaged};
@@ -59,6 +60,10 @@ impl<'r> Run<'r> {
             Step::Fill(rows) => {
                 let count = Maintenance::new(views_and_images, &mut self.working_set, is_read_later).fill(rows)?;
                 return column_of([&count.to_be_bytes()[..]].into_iter());
+            }
+            Step::Job(batch) => {
+                self.is_captured &= !batch.action().is_some_and(Action::bypasses_feed);
+                return column_of([&batch.run(views_and_images, &mut self.working_set)?[..]].into_iter());
             }
             Step::FillPiece(key, name, start) => {
                 let next = Maintenance::new(views_and_images, &mut self.working_set, is_read_later)

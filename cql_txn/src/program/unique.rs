@@ -134,3 +134,13 @@ pub(super) fn duplicate(index: &View, key: &Key, cause: Option<(TableId, &Statem
     }
     Error::invalid(At::NOWHERE, message)
 }
+
+/// The error for a write after which a row would outlive its value in `index`.
+pub(super) fn expires_early(index: &View) -> Error {
+    let message = format!(
+        "a value of unique index {} would expire before the rest of its row, and another row could then take it; write \
+         that column in the same statement, or create the index WITH OPTIONS = {{'allow_expiry': 'true'}}",
+        index.name
+    );
+    Error::invalid(At::NOWHERE, message)
+}

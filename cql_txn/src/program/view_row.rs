@@ -136,6 +136,13 @@ impl<'b> BaseRow<'b> {
         view.filters.iter().all(|filter| self.passes(filter)).then_some(end)
     }
 
+    /// Whether it would still be in the unique index `view` after one of the indexed values has expired.
+    pub(super) fn outlives_value_in(&self, view: &View) -> bool {
+        let values = view.key.columns().filter_map(|column| end_of(self.cells_of(column.id)));
+        self.end_in(view, false).is_some()
+            && values.min().is_some_and(|end| Some(end) < end_of(&self.cells).max(self.marker))
+    }
+
     /// Its row in `view`, if it has one. Fails if a value cannot be part of a key, or if an expiry would add the row.
     pub(super) fn in_view(&self, view: &View) -> Result<Option<ViewRow>, Error> {
         self.derive(view, view.extension.has_witnesses)
@@ -185,7 +192,11 @@ impl<'b> BaseRow<'b> {
                     self.cells_of(column.id).next().and_then(|cell| cell.value.as_ref()).ok_or_else(super::damaged)?
                 }
             };
-            values.push(column.ty.canonical(value).ok().filter(|value| value.len() <= KEY_MAX).ok_or_else(unfit)?);
+            let value = match column.ty.widened(value) {
+                Cow::Borrowed(value) => column.ty.canonical(value).ok(),
+                widened @ Cow::Owned(_) => Some(widened),
+            };
+            values.push(value.filter(|value| value.len() <= KEY_MAX).ok_or_else(unfit)?);
         }
         let (partition, clustering) = values.split_at(view.key.partition.len());
         let mut row = RowWrite { live: true, live_expiry: expiry, ..RowWrite::default() };

@@ -92,6 +92,9 @@ pub(super) struct Extension {
     pub(super) has_witnesses: bool,
     /// See [`Column::is_tie_breaker`]. [`View::key`] lacks that column.
     pub(super) has_tie_breaker: bool,
+    /// See [`Table::has_lasting_values`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_lasting_values: bool,
 }
 
 impl Extension {
@@ -162,6 +165,7 @@ impl View {
         extension.further_regular.extend(in_key.iter().skip(1));
         extension.filters = column_filters;
         extension.has_witnesses = table.follows_drops() && regular.is_none() && columns.is_some();
+        extension.has_lasting_values = table.has_lasting_values() && !in_key.is_empty();
         Ok(Self {
             id: table.id,
             name: format!("{}.{}", keyspace.name, view.name),
@@ -228,6 +232,11 @@ impl Base {
         self.views.iter().any(|view| view.is_affected(written))
     }
 
+    /// Whether any write may make a row outlive a unique value, so that it must read the row.
+    pub(super) fn has_lasting_values(&self) -> bool {
+        self.views.iter().any(|view| view.extension.has_lasting_values)
+    }
+
     /// Whether `view` is a unique index that may have entries of rows which ended when a column was dropped.
     pub(super) fn may_have_orphans(&self, view: &View) -> bool {
         view.is_unique && !view.needs_value() && !self.dropped.is_empty()
@@ -239,7 +248,7 @@ impl Base {
 
     /// Whether a write of these columns needs the row as it was. `None` is a deletion.
     pub(super) fn needs_row(&self, clustering: &[u8], written: Option<&[u16]>) -> bool {
-        self.has_images || !self.is_static(clustering) && self.affects_views(written)
+        self.has_images || !self.is_static(clustering) && (self.affects_views(written) || self.has_lasting_values())
     }
 }
 
@@ -280,6 +289,20 @@ impl ViewsAndImages {
         }
     }
 
+    /// For writes that the feed does not get.
+    pub(super) fn without_images(mut self) -> Self {
+        for base in Arc::make_mut(&mut self.0).values_mut().flatten() {
+            base.has_images = false;
+        }
+        self
+    }
+
+    /// Whether a table has had a constraint checked in `schema` that a write with these generations lacks.
+    pub(super) fn lacks_constraint(&self, schema: &Schema) -> bool {
+        let mut checked = schema.tables().map(|(_, table)| table).filter(|table| self.0.contains_key(&table.id));
+        checked.any(|table| self.of_table(table.id).map_or(0, |base| base.generation) < table.checked_since())
+    }
+
     /// Keeps only the view with this id.
     pub(super) fn keep_view(&mut self, id: TableId) {
         for base in Arc::make_mut(&mut self.0).values_mut().flatten() {
@@ -301,7 +324,11 @@ impl ViewsAndImages {
 
     /// Whether a deletion may read large values. The only new column in the key of a built view has none.
     pub(super) fn may_abridge(&self) -> bool {
-        let has_large = |view: &View| view.only_removes || !view.filters.is_empty() || !view.extension.is_unused();
+        let has_large = |view: &View| {
+            view.only_removes
+                || !view.filters.is_empty()
+                || !Extension { has_lasting_values: false, ..view.extension.clone() }.is_unused()
+        };
         self.0.values().flatten().any(|base| base.has_images || base.views.iter().any(has_large))
     }
 

@@ -10,6 +10,7 @@ use crate::row::image::{COPIED, flatten, merge_into, version_of};
 use crate::row::{
     self, Depth, Header, Row, RowWrite, Selection, Write, captured, clustering_of, seconds_of, shortened_columns,
 };
+use crate::semantics::copy::GUARDS_TABLE;
 use crate::semantics::meter::{LOOKUP, Meter};
 use crate::semantics::size::{self, Failure};
 use cql_value::encoding::Reader;
@@ -274,6 +275,25 @@ impl WorkingSet {
         (names, self.partition(key).answer(&Fetch::Rows(Rows::all(span.clone())), selection).is_some())
     }
 
+    /// Records a read of `rows`, which then answers the reads of each of them too. Returns their names, and that of the
+    /// last one if the limit has ended the fetch; `None` if they were not fetched.
+    pub(super) fn walk(
+        &mut self,
+        key: &Key,
+        rows: &Rows,
+        selection: &Selection,
+        is_decisive: bool,
+    ) -> Option<(Vec<Bytes>, Option<Bytes>)> {
+        let partition = self.partition(key);
+        let last = partition.need(Fetch::Rows(rows.clone()), selection, is_decisive)?;
+        let stored = partition.rows.0.range(rows.start.clone()..).map(|(name, _)| name);
+        let names = Vec::from_iter(stored.take_while(|name| last.as_ref().is_none_or(|last| *name <= last)).cloned());
+        for name in &names {
+            partition.fetched.entry(Fetch::Row(name.clone())).or_default().0.extend(selection);
+        }
+        Some((names, last))
+    }
+
     /// Records that the run must know how long each column of a written row lives.
     pub(super) fn need_outlines(&mut self, key: &Key, name: &[u8]) {
         let known = self.deciding(key.table);
@@ -403,7 +423,7 @@ impl WorkingSet {
             if is_captured && !before.is_empty() {
                 let before = Write { rows: std::mem::take(before).into_values().collect(), ..Write::default() };
                 write = captured::wrap_with_rows(&before.encode(crate::PLAN_VERSION_2), &write);
-            } else if is_captured && key.table != crate::REQUESTS_TABLE {
+            } else if is_captured && !matches!(key.table, crate::REQUESTS_TABLE | GUARDS_TABLE) {
                 write = captured::wrap(&write);
             }
             all.push((key.clone(), write));

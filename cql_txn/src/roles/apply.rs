@@ -68,6 +68,18 @@ impl Catalog {
         }
     }
 
+    /// Moves the grants on a table to its new name.
+    pub(super) fn follow_rename(&mut self, keyspace: &str, from: String, to: String) {
+        let [from, to] = [from, to].map(|name| Resource::Table(keyspace.to_owned(), name));
+        for role in self.roles.values_mut() {
+            // A grant may have outlived a hardened table of the new name.
+            role.grants.remove(&to);
+            if let Some(permissions) = role.grants.remove(&from) {
+                role.grants.insert(to.clone(), permissions);
+            }
+        }
+    }
+
     fn create(&mut self, by: &Actor, name: &str, options: &RoleOptions) -> Result<(), Error> {
         if self.roles.contains_key(name) {
             return Err(invalid(format!("role {name} already exists")));

@@ -2,7 +2,7 @@
 
 use super::{Actor, Catalog};
 use crate::{BLOB_VERSION, BodyKind, Bound, result};
-use cql_schema::ddl::{ChangeKind, apply_body};
+use cql_schema::ddl::{ChangeKind, Ddl, apply_body};
 use cql_schema::{SCHEMA_TABLE, Schema, decode_exactly, schema_key, stored_version};
 use cql_syntax::roles::{RoleChange, Secret};
 use cql_value::error::{At, Error};
@@ -102,7 +102,11 @@ pub(crate) fn execute(body: &Blob, at: protocol::Timestamp, data: &[(Key, Bytes)
         }
         Command::Ddl(actor, ddl) => {
             let (mut schema, change) = apply_body(&schema()?, ddl)?;
-            new.follow_schema(actor.as_ref(), &change);
+            match Ddl::decode(&ddl.bytes) {
+                _ if change.kind == ChangeKind::Nothing => {}
+                Some(Ddl::RenameTable { keyspace, name, to, .. }) => new.follow_rename(&keyspace, name, to),
+                _ => new.follow_schema(actor.as_ref(), &change),
+            }
             if change.kind != ChangeKind::Nothing {
                 schema.stamp(&change, at);
                 let (key, stored) = find(SCHEMA_TABLE)?;

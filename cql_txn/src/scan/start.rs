@@ -11,7 +11,7 @@ use crate::expr::Moment;
 use crate::template::{PLAN_BYTES_MAX, Value};
 use cql_schema::{Schema, Storage};
 use cql_value::error::Error;
-use protocol::{ClusterVersion, Key};
+use protocol::{ClusterVersion, Key, Range};
 use std::collections::VecDeque;
 
 /// The byte budget of each read in the first attempt of a filtered SELECT, whose page may fill early.
@@ -26,7 +26,33 @@ const SEARCH_FROM: u128 = 32;
 /// one that the index would not list.
 const WIDE_SCAN_FROM: u128 = 2;
 
+/// The partitions in which a SELECT looks for rows.
+#[derive(Clone, Debug)]
+pub(crate) enum Partitions {
+    /// Sorted.
+    Named(Vec<Key>),
+    Range(Range),
+}
+
 impl Prepared {
+    /// Those of a SELECT without bind markers.
+    pub(crate) fn partitions(&self, moment: &Moment, schema: &Schema) -> Result<Partitions, Error> {
+        let template = self.template();
+        let table = &template.tables[0];
+        let computed = self.computed();
+        let (values, _) = self.all_values(&[], &computed, Some(moment), schema)?;
+        if let Some(scan) = &template.scan {
+            return Ok(range::of(scan, table, &values)?.map_or(Partitions::Named(Vec::new()), Partitions::Range));
+        }
+        // Only its execution knows the partition that a unique index names.
+        if !template.derived.is_empty() {
+            return Ok(Partitions::Range(Range::whole(table.group)));
+        }
+        let mut keys = template.named_keys(&values)?;
+        keys.sort_unstable();
+        Ok(Partitions::Named(keys))
+    }
+
     /// Starts a page if this is a SELECT that can have several. Otherwise the statement must be bound directly.
     ///
     /// Fails like [`Prepared::bind`], and also for a damaged or foreign paging state.

@@ -6,6 +6,7 @@ use crate::plan::{
     Fetched, Plan, PlanTable, RETAINED_MAX, ROW_TIMES, ROW_WRITE_TIME, Read, ReadMode, Slice, fetched_of,
 };
 use crate::row::{Cell, Header, Row, clustering_of, name_of, seconds_of, span_of};
+use cql_value::Type;
 use cql_value::encoding::{Reader, put_bytes, put_count, put_nullable};
 use protocol::message::ReadOk;
 use protocol::{HEADER, Key, PartitionReader, SOLE_ENTRY, TableId, Timestamp};
@@ -78,6 +79,7 @@ impl<'a> Reads<'a> {
                 now: seconds_of(at),
                 share: *share,
                 visited,
+                is_outdated: false.into(),
             };
             if out.len() <= bytes_max && reading.put_slot(rows, &mut out).is_none() {
                 return vec![UNREADABLE];
@@ -111,6 +113,7 @@ pub(super) fn collect_one(
         now: seconds_of(at),
         share: None,
         visited: &Counter::default(),
+        is_outdated: false.into(),
     }
     .put_slot(rows, &mut out)?;
     Some(out)
@@ -130,6 +133,8 @@ struct Reading<'a> {
     /// See [`Reads::share`].
     share: Option<usize>,
     visited: &'a Counter,
+    /// Whether it has met a number that is too wide for the plan's type.
+    is_outdated: std::cell::Cell<bool>,
 }
 
 impl Reading<'_> {
@@ -143,7 +148,7 @@ impl Reading<'_> {
         };
         set_count(out, start, count);
         out.extend(self.read.budget.map(|_| u8::from(is_cut)));
-        Some(())
+        (!self.is_outdated.get()).then_some(())
     }
 
     /// Appends the row of a [`ReadMode::Stored`] read, and returns the number of rows.
@@ -271,7 +276,9 @@ impl Reading<'_> {
 
     fn put_row(&self, row: &Row<'_>, statics: Option<&Row<'_>>, out: &mut Vec<u8>) {
         put_bytes(out, row.clustering);
-        self.read.columns.iter().for_each(|column| self.put_column(column, row, statics, out));
+        for column in self.read.columns.iter() {
+            self.put_column(column, row, statics, out);
+        }
     }
 
     fn put_column(&self, column: usize, row: &Row<'_>, statics: Option<&Row<'_>>, out: &mut Vec<u8>) {
@@ -300,6 +307,11 @@ impl Reading<'_> {
                 whole => {
                     // The data are withheld if one value reaches the share, so the rest of it need not be copied.
                     let value = whole.and_then(|cell| cell.value);
+                    if let Some(value) =
+                        value.filter(|value| known.ty.number_width().is_some_and(|width| width != value.len()))
+                    {
+                        return self.put_other_width(&known.ty, value, out);
+                    }
                     put_nullable(out, value.map(|value| &value[..value.len().min(self.share.unwrap_or(usize::MAX))]));
                 }
             },
@@ -315,6 +327,15 @@ impl Reading<'_> {
                 put_nullable(out, left.as_ref().map(|left| &left[..]));
             }
         }
+    }
+}
+
+impl Reading<'_> {
+    /// Appends a number that is empty, or whose column had another type when the number or the plan was written.
+    #[cold]
+    fn put_other_width(&self, ty: &Type, value: &[u8], out: &mut Vec<u8>) {
+        self.is_outdated.set(self.is_outdated.get() || ty.is_narrower_than(value));
+        put_nullable(out, Some(&ty.widened(value)));
     }
 }
 

@@ -17,8 +17,8 @@ use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::{At, Error};
 use protocol::{Blob, Bytes, Execution, Key, PartitionReader, TableId};
 
-/// The reserved table of the guards. The partition key is the id of the table that changes.
-const GUARDS_TABLE: TableId = TableId(13);
+/// The reserved table of the guards, whose partition key is the id of the table that changes. Jobs have longer keys in it.
+pub(crate) const GUARDS_TABLE: TableId = TableId(13);
 
 const STEP_COLUMN: u16 = 0;
 

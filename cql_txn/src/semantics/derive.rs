@@ -152,7 +152,7 @@ pub(super) fn refuse_overlap(plan: &Plan<'_>) -> Result<(), Error> {
     let mut writers = BTreeMap::new();
     for (index, write) in plan.steps.writes.iter().enumerate() {
         let table = &plan.tables[plan.steps.keys[write.key].table];
-        for assigned in write.assignments.iter().filter(|assigned| assigned.op != Op::KeepKey) {
+        for assigned in write.assignments.iter().filter(|assigned| assigned.op.is_explicit()) {
             let column = &table.columns[assigned.column];
             let clustering = if column.is_static { &[][..] } else { &write.clustering };
             let earlier = writers.insert((write.key, clustering, assigned.column), index);

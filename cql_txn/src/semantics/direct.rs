@@ -38,6 +38,8 @@ pub(super) struct Direct {
     /// The sorted ids of the stored columns, and their indices among the plan's.
     ids: Vec<u16>,
     indices: Vec<usize>,
+    /// For each of them, its [`cql_value::Type::number_width`].
+    widths: Vec<Option<usize>>,
     /// How many columns of the partition key, and of the clustering key, the items and filters reach.
     partition_used: usize,
     clustering_used: usize,
@@ -76,7 +78,8 @@ impl Direct {
         }
         let mut stored = Vec::from_iter(read.columns.iter().map(|index| (table.columns[index].id, index)));
         stored.sort_unstable();
-        let (ids, indices) = stored.into_iter().unzip();
+        let (ids, indices): (_, Vec<usize>) = stored.into_iter().unzip();
+        let widths = indices.iter().map(|index| table.columns[*index].ty.number_width()).collect();
         let tested = filters.iter().flat_map(|filter| filter.column..filter.column + filter.width());
         let used = Vec::from_iter(items.iter().filter_map(|item| item.column).chain(tested));
         let reach = |end: usize| used.iter().filter(|index| **index < end).map(|index| index + 1).max().unwrap_or(0);
@@ -84,6 +87,7 @@ impl Direct {
             spans: read.slices.iter().map(|slice| span_of(slice.start(), slice.end().as_deref())).collect(),
             ids,
             indices,
+            widths,
             partition_used: reach(table.partition_count),
             clustering_used: reach(key_count).saturating_sub(table.partition_count),
         })
@@ -117,6 +121,7 @@ impl Direct {
                 return row.end(true);
             }
             let decoded = self.clustering_values(table, clustering)?;
+            let mut widened = Vec::new();
             let mut columns: Values<'_> = smallvec::from_elem(None, table.columns.len());
             for (column, value) in columns.iter_mut().zip(&partition) {
                 *column = value.as_deref();
@@ -124,8 +129,19 @@ impl Direct {
             for (column, value) in columns[table.partition_count..].iter_mut().zip(&decoded) {
                 *column = Some(value);
             }
-            row.visit_values(&self.ids, |position, value| columns[self.indices[position]] = Some(value));
+            row.visit_values(&self.ids, |position, value| {
+                let index = self.indices[position];
+                columns[index] = Some(value);
+                if self.widths[position].is_some_and(|width| width != value.len()) {
+                    widened.push((index, table.columns[index].ty.widened(value)));
+                }
+            });
             row.end(())?;
+            for (index, value) in &widened {
+                // The general way reports a plan whose type is too narrow.
+                columns[*index] =
+                    Some(Some(&**value).filter(|value| !table.columns[*index].ty.is_narrower_than(value))?);
+            }
             let column = |index: usize| (&table.columns[index].ty, columns[index].map(Cow::Borrowed));
             if filters.iter().all(|filter| filter.passes(column)) {
                 let mut values = Values::new();

@@ -76,7 +76,7 @@ impl Edit {
             (Op::Put, value) => write(put(ty, part, value, list)?),
             (Op::Set | Op::Add | Op::Prepend, Some(value)) => ends.add(ty, value, op == Op::Prepend, write)?,
             (Op::Subtract, Some(value)) => subtract(ty, value, list, write)?,
-            (Op::Add | Op::Prepend | Op::Subtract, None) | (Op::KeepKey, _) => return Ok(None),
+            (Op::Add | Op::Prepend | Op::Subtract, None) | (Op::KeepKey | Op::Ensure, _) => return Ok(None),
         }
         let clears_before = match op {
             Op::Delete => Some(0),

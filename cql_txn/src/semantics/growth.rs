@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 fn only_frees(assigned: &Assigned<'_>) -> bool {
     match assigned.op {
         Op::Delete | Op::KeepKey => assigned.part == Part::Whole,
-        Op::Set => assigned.part == Part::Whole && assigned.value == Value::Null,
+        Op::Set | Op::Ensure => assigned.part == Part::Whole && assigned.value == Value::Null,
         Op::Add | Op::Subtract | Op::Prepend | Op::Put => false,
     }
 }

@@ -152,7 +152,7 @@ fn put_applied<'p>(
     Ok(())
 }
 
-fn passes(slots: &Slots<'_>, read: usize, row: Found<'_>, filter: &Filter<'_>) -> bool {
+pub(super) fn passes(slots: &Slots<'_>, read: usize, row: Found<'_>, filter: &Filter<'_>) -> bool {
     slots.meter.spend(filter.values.len())
         && filter.passes(|column| (slots.type_of(read, column), slots.value_in(read, column, row)))
 }

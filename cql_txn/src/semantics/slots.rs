@@ -25,6 +25,8 @@ pub(super) struct Slots<'p> {
     pub(super) meter: Meter,
     /// The earlier statements of the transaction have added fewer elements than this to any list.
     pub(super) list_offset: i32,
+    /// See [`super::step::Expiries::columns`].
+    pub(super) expiries: &'p [(u16, u64)],
 }
 
 impl<'p> Found<'p> {
@@ -80,13 +82,20 @@ impl<'p> Slots<'p> {
             take_slot(from, read).ok_or_else(|| Error::server("the data read is damaged"))
         });
         let slots = slots.collect::<Result<_, _>>()?;
-        Ok(Self { plan, slots, now: seconds_of(at), meter: Meter::new(false), list_offset: 0 })
+        Ok(Self { plan, slots, now: seconds_of(at), meter: Meter::new(false), list_offset: 0, expiries: &[] })
     }
 
     /// Like [`Self::open`], for a plan whose only read has returned `data`.
     pub(super) fn of_one_key(plan: &'p Plan<'p>, data: &'p [u8], at: Timestamp) -> Option<Self> {
         let slot = take_slot(&mut Reader(data.strip_prefix(&[READ])?), plan.steps.reads.first()?)?;
-        Some(Self { plan, slots: List::One(slot), now: seconds_of(at), meter: Meter::new(false), list_offset: 0 })
+        Some(Self {
+            plan,
+            slots: List::One(slot),
+            now: seconds_of(at),
+            meter: Meter::new(false),
+            list_offset: 0,
+            expiries: &[],
+        })
     }
 
     /// Like [`Self::open`], with the rows of each read apart. A read without data has found nothing.
@@ -97,7 +106,7 @@ impl<'p> Slots<'p> {
             .iter()
             .zip(data)
             .map(|(read, rows)| take_slot(&mut Reader(rows), read).unwrap_or_default());
-        Self { plan, slots: slots.collect(), now: seconds_of(at), meter, list_offset: 0 }
+        Self { plan, slots: slots.collect(), now: seconds_of(at), meter, list_offset: 0, expiries: &[] }
     }
 
     /// The rows of a read, in the order in which it returned them.

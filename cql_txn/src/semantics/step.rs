@@ -1,5 +1,9 @@
 //! Runs one statement of a [`crate::program`] on the program's working set.
 
+mod each_row;
+
+pub(crate) use each_row::{EachRow, Expiries};
+
 use super::derive::{self, NoKey, Rows};
 use super::size::{self, Failure};
 use super::slots::Slots;
@@ -25,6 +29,8 @@ struct Step<'s> {
     data: Vec<Vec<u8>>,
     /// The overflows in the derived keys.
     wrapped: Warnings,
+    /// See [`Expiries::columns`].
+    expiries: Vec<(u16, u64)>,
 }
 
 /// Returns the statement's result, and its writes, which are not applied yet.
@@ -35,20 +41,7 @@ pub(crate) fn run(
     is_read_later: bool,
 ) -> Result<Execution, Failure> {
     let plan = statement.decode().ok_or_else(|| unreadable(&statement.plan))?;
-    let keys = plan.steps.keys.iter().map(|key| (statement.key(&plan, key), Bytes::default())).collect();
-    let data = vec![Vec::new(); plan.steps.reads.len()];
-    let mut step = Step { statement, plan, keys, derived: BTreeMap::new(), data, wrapped: Warnings::default() };
-    step.read(working_set)?;
-    step.skip_unmatched(working_set);
-    step.aim_writes();
-    for write in step.plan.steps.writes.iter().filter(|write| step.failure(write.key).is_none()) {
-        views_and_images.declare_rows(&step.plan, write, &step.keys[write.key].0, working_set);
-    }
-    // A statement without reads has now declared every row that it needs, and the guess starts again once it has them.
-    if !is_read_later && step.plan.steps.reads.is_empty() && working_set.awaits_scout() {
-        return Ok(Execution { writes: Vec::new(), result: crate::result::void(&[]) });
-    }
-    step.execute(working_set)
+    Step::new(statement, plan).run(views_and_images, working_set, is_read_later)
 }
 
 /// The cells that `read` uses.
@@ -94,7 +87,40 @@ fn strict_arithmetic(plan: &Plan<'_>, write: &PlanWrite<'_>) -> Option<Error> {
     })
 }
 
-impl Step<'_> {
+impl<'s> Step<'s> {
+    fn new(statement: &'s Statement, plan: Plan<'s>) -> Self {
+        let keys = plan.steps.keys.iter().map(|key| (statement.key(&plan, key), Bytes::default())).collect();
+        let data = vec![Vec::new(); plan.steps.reads.len()];
+        Self {
+            statement,
+            plan,
+            keys,
+            derived: BTreeMap::new(),
+            data,
+            wrapped: Warnings::default(),
+            expiries: Vec::new(),
+        }
+    }
+
+    fn run(
+        mut self,
+        views_and_images: &ViewsAndImages,
+        working_set: &mut WorkingSet,
+        is_read_later: bool,
+    ) -> Result<Execution, Failure> {
+        self.read(working_set)?;
+        self.skip_unmatched(working_set);
+        self.aim_writes();
+        for write in self.plan.steps.writes.iter().filter(|write| self.failure(write.key).is_none()) {
+            views_and_images.declare_rows(&self.plan, write, &self.keys[write.key].0, working_set);
+        }
+        // A statement without reads has now declared every row that it needs, and the guess starts again once it has them.
+        if !is_read_later && self.plan.steps.reads.is_empty() && working_set.awaits_scout() {
+            return Ok(Execution { writes: Vec::new(), result: crate::result::void(&[]) });
+        }
+        self.execute(working_set)
+    }
+
     fn failure(&self, key: usize) -> Option<&NoKey> {
         self.derived.get(&key)?.as_ref().err()
     }
@@ -269,6 +295,7 @@ impl Step<'_> {
         let mut slots = Slots::of_reads(&self.plan, &self.data, working_set.at, working_set.meter.clone());
         // Each element takes more than a byte, and the writes are limited to megabytes.
         slots.list_offset = working_set.written_bytes() as i32;
+        slots.expiries = &self.expiries;
         let version = self.statement.plan.version & !crate::PLAN_CAPTURED;
         let execution = execute::run_on(
             &self.plan,

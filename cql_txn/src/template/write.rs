@@ -170,7 +170,7 @@ fn expiry_of(second: i64, at: At) -> Result<Option<u32>, Error> {
 impl AssignmentUse {
     fn operand_value<'v>(&self, source: &'v Source, filling: &Filling<'v>) -> Result<Filled<'v>, Error> {
         match self.op {
-            Op::Set if self.part == PartUse::Whole => source.column_value(filling, self.at),
+            Op::Set | Op::Ensure if self.part == PartUse::Whole => source.column_value(filling, self.at),
             Op::Put => source.stored_value(filling, self.at),
             _ => source.value(filling.values, self.at),
         }
@@ -207,7 +207,7 @@ impl AssignmentUse {
                     return Err(Error::invalid(self.at, message));
                 }
                 Filled::NotSet => return self.part.fill(filling, self.at).map(|_| None),
-                Filled::Null if matches!(self.op, Op::Set | Op::Put | Op::Delete) => PlanValue::Null,
+                Filled::Null if matches!(self.op, Op::Set | Op::Put | Op::Delete | Op::Ensure) => PlanValue::Null,
                 Filled::Null => return Err(Error::invalid(self.at, "null cannot be added or subtracted")),
             },
         };

@@ -3,7 +3,7 @@
 
 #![allow(dead_code, reason = "each test binary uses a different subset")]
 
-use cql_txn::program::{BuildTask, Builder, Guesser, Program, TaskResult, Verdict};
+use cql_txn::program::{BuildTask, Builder, Guesser, JobRights, Program, TaskResult, Verdict};
 use cql_txn::{
     Action, Bound, CqlSemantics, Error, Moment, Once, Outcome, Prepared, Schema, TxnResult, Value, schema_key,
 };
@@ -183,11 +183,16 @@ impl World {
         execution.result
     }
 
-    /// Runs DDL, and the builds that it starts. `between` runs before each task.
-    pub(crate) fn build_with(&mut self, ddl: &str, mut between: impl FnMut(&mut Self)) {
+    /// Runs DDL, and the builds and jobs that it starts. `between` runs before each task.
+    pub(crate) fn build_with(&mut self, ddl: &str, between: impl FnMut(&mut Self)) {
         self.ok(ddl);
-        let mut builder = Builder::new(u64::MAX);
-        while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _, _| true) {
+        self.run_builder(&mut Builder::new(u64::MAX), Micros(0), between);
+    }
+
+    /// Performs all tasks that are due at `now`.
+    pub(crate) fn run_builder(&mut self, builder: &mut Builder, now: Micros, mut between: impl FnMut(&mut Self)) {
+        builder.set_job_rights(JobRights::Unchecked);
+        while let Some(task) = builder.poll(now, &self.schema(), &|_, _, _| true) {
             between(self);
             let result = match task {
                 BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.rows.keys(), &list)),
@@ -197,7 +202,7 @@ impl World {
                     TaskResult::Executed(self.run_body(&bound.keys, &bound.body))
                 }
             };
-            builder.on_result(Micros(0), result);
+            builder.on_result(now, result);
         }
         assert!(!builder.is_busy(), "no task has failed");
     }

@@ -13,11 +13,20 @@ pub fn driver_name() -> String {
 pub fn supported_by(driver_name: Option<&str>) -> Result<ClusterVersion, String> {
     match driver_name.and_then(|name| name.strip_prefix(NAME_PREFIX)?.parse().ok()) {
         Some(number) if number >= ClusterVersion::FLOOR as u8 => Ok(ClusterVersion::at_most(number)),
-        _ => Err(format!(
-            "this `accordd backup` is too old for the cluster; nothing is damaged: upgrade the command to accordd {}",
-            env!("CARGO_PKG_VERSION")
-        )),
+        _ => Err(too_old()),
     }
+}
+
+/// Fails if a command that knows the `supported` cluster version cannot back up or restore beside `schema`.
+pub fn check_schema(supported: ClusterVersion, schema: &cql_txn::Schema) -> Result<(), String> {
+    if supported < ClusterVersion::V7 && schema.needs_v7() { Err(too_old()) } else { Ok(()) }
+}
+
+fn too_old() -> String {
+    format!(
+        "this `accordd backup` is too old for the cluster; nothing is damaged: upgrade the command to accordd {}",
+        env!("CARGO_PKG_VERSION")
+    )
 }
 
 #[cfg(test)]

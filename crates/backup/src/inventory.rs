@@ -24,7 +24,7 @@ pub enum Subject {
 pub enum Obstacle {
     /// The full backup has left it out, for this reason.
     Omitted(String),
-    /// A change of mode or a restore has given the table rows that are in no captured change.
+    /// A change of mode, a restore or an UNDROP has given the table rows that are in no captured change.
     Bypassed,
     /// Its changes are missing from this time on.
     ChangesMissing(Hlc),
@@ -255,7 +255,11 @@ impl<'a> Walk<'a> {
                 continue;
             }
             match Schema::newest(Some(&schema), write) {
-                Ok(Some(next)) if next.version == schema.version + 1 => schema = next,
+                Ok(Some(next)) if next.version == schema.version + 1 => {
+                    // A backup has no rows of a dropped table.
+                    self.bypassed.extend(next.returned_since(&schema));
+                    schema = next;
+                }
                 _ => {
                     until = after(at);
                     break;
@@ -290,9 +294,9 @@ impl<'a> Walk<'a> {
         let published = schema.tables().filter(|(keyspace, _)| staged_by(&keyspace.name).is_none());
         for (keyspace, table) in published.filter(|(_, table)| table.view().is_none()) {
             let stage = Stage::of(table);
+            let subject = Subject::Table((keyspace.name.clone(), table.name.clone()));
             let mut offer = earlier.remove(&(table.id, stage)).unwrap_or_else(|| {
-                let subject = Subject::Table((keyspace.name.clone(), table.name.clone()));
-                let mut offer = self.offer(subject, Some(table.id), stage, moment);
+                let mut offer = self.offer(subject.clone(), Some(table.id), stage, moment);
                 if stage == Stage::Transactional {
                     let group = keyspace.group_of(table);
                     let rows =
@@ -302,6 +306,12 @@ impl<'a> Walk<'a> {
                 }
                 offer
             });
+            if offer.subject != subject {
+                let old_name = std::mem::replace(&mut offer.subject, subject);
+                let exists = Span { until: moment, ..offer.exists };
+                self.closed.push(Offer { subject: old_name, exists, ..offer.clone() });
+                offer.exists.from = moment;
+            }
             if self.bypassed.contains(&table.id) {
                 offer.restrict(after(time), Obstacle::Bypassed);
             }

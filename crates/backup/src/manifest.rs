@@ -20,7 +20,10 @@ const V4_FORMAT: u32 = 3;
 const V5_FORMAT: u32 = 4;
 
 /// The format of a manifest whose schema has a strict table.
-const LATEST_FORMAT: u32 = 5;
+const STRICT_FORMAT: u32 = 5;
+
+/// The format of a manifest whose schema needs cluster version 7.
+const LATEST_FORMAT: u32 = 6;
 
 /// A random number that tells the files and snapshots of different backups apart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -210,8 +213,10 @@ impl Manifest {
         let schema = cql_txn::Schema::decode(&self.schema);
         let tables = || schema.iter().flat_map(cql_txn::Schema::tables).map(|(_, table)| table);
         let has_views_or_images = tables().any(cql_txn::Table::is_followed);
-        let format = if tables().any(cql_txn::Table::says_strict) {
+        let format = if schema.as_ref().is_ok_and(cql_txn::Schema::needs_v7) {
             LATEST_FORMAT
+        } else if tables().any(cql_txn::Table::says_strict) {
+            STRICT_FORMAT
         } else if tables().any(cql_txn::Table::is_view_of_v5) {
             V5_FORMAT
         } else if has_batches || has_views_or_images || !self.omitted.is_empty() || self.encrypted_for.is_some() {
@@ -301,8 +306,8 @@ mod tests {
     fn format_1_is_pinned() {
         assert_eq!(String::from_utf8_lossy(&sample().encode()), String::from_utf8_lossy(PINNED));
         assert_eq!(Manifest::open(PINNED), Ok(sample()));
-        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 6");
-        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 6"));
+        let later = String::from_utf8_lossy(PINNED).replace("\"format\": 1", "\"format\": 7");
+        assert!(Manifest::open::<Manifest>(later.as_bytes()).unwrap_err().contains("format 7"));
     }
 
     #[test]

@@ -34,10 +34,13 @@ fn building(schema: &Schema) -> impl Iterator<Item = TableId> {
 /// backup. The schema may record their progress at an earlier time than that of the writes on which it rests, because only
 /// transactions on a common key are certain to execute in the order of their times.
 fn restart_builds(schema: &mut Schema, full: &Manifest, unfinished: &BTreeSet<TableId>) {
+    // A backup has no rows of a dropped table.
+    schema.retention = Default::default();
     for (keyspace, table) in schema.clone().tables() {
         if table.fence().is_some() {
             schema.keyspaces[&keyspace.name].tables[&table.name].remove_fences();
         }
+        schema.keyspaces[&keyspace.name].tables[&table.name].restore_jobs();
         if table.is_dropping_columns() {
             schema.keyspaces[&keyspace.name].tables[&table.name].reopen_columns();
         }

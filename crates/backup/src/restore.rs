@@ -74,6 +74,7 @@ impl Restore {
     pub fn new(manifest: &Manifest, metadata: &Metadata, factor: Option<u8>) -> Result<Self, String> {
         let mut schema = Schema::decode(&manifest.schema).map_err(|error| error.to_string())?;
         schema.largest_group = metadata.group;
+        schema.retention = Default::default();
         schema.feed.lineage = Some(manifest.id.0);
         for name in Vec::from_iter(schema.keyspaces.keys().cloned()) {
             let keyspace = &mut schema.keyspaces[&name];
@@ -146,11 +147,12 @@ impl Restore {
         schema
     }
 
-    /// Whether `current` has the keyspaces with which this restore ends, apart from the progress of builds.
+    /// Whether `current` has the keyspaces with which this restore ends, apart from the progress of builds and jobs.
     pub fn is_published(&self, current: &Schema) -> bool {
         let mut keyspaces = current.keyspaces.clone();
-        for (keyspace, table) in self.schema.tables().filter(|(_, table)| table.is_followed() || table.view().is_some())
-        {
+        let has_jobs = |table: &cql_txn::Table| table.jobs().next().is_some() || table.unerased_columns().is_some();
+        let may_progress = |table: &cql_txn::Table| table.is_followed() || table.view().is_some() || has_jobs(table);
+        for (keyspace, table) in self.schema.tables().filter(|(_, table)| may_progress(table)) {
             if let Some(found) = keyspaces.get_mut(&keyspace.name).and_then(|of| of.tables.get_mut(&table.name)) {
                 found.options.clone_from(&table.options);
             }

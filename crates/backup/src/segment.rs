@@ -14,9 +14,15 @@ const VERSION_WITH_VIEWS: u8 = 3;
 /// Like [`VERSION_WITH_VIEWS`], for a strict table.
 const VERSION_WITH_STRICT_TABLES: u8 = 4;
 
+/// Like [`VERSION_WITH_VIEWS`], for a schema that needs cluster version 7.
+const VERSION_WITH_V7_SCHEMA: u8 = 5;
+
 /// The version that a segment needs for this write of the whole schema, if that is not the first.
 fn version_with_schema(write: &[u8]) -> Option<u8> {
     let schema = SchemaLog::open(write)?.replay(None).ok()??;
+    if schema.needs_v7() {
+        return Some(VERSION_WITH_V7_SCHEMA);
+    }
     if schema.tables().any(|(_, table)| table.says_strict()) {
         return Some(VERSION_WITH_STRICT_TABLES);
     }
@@ -127,7 +133,7 @@ impl Segment {
 
     /// Checks and reads the stored form.
     pub fn decode(id: &SegmentId, bytes: &[u8]) -> Result<Self, &'static str> {
-        let is_later = |version: &u8| matches!(*version, VERSION_WITH_VIEWS | VERSION_WITH_STRICT_TABLES);
+        let is_later = |version: &u8| matches!(*version, VERSION_WITH_VIEWS..=VERSION_WITH_V7_SCHEMA);
         let version = part::version_of(bytes).filter(is_later).unwrap_or(part::VERSION);
         let segment: Self = part::open(version, &id.label(), bytes)?;
         let is_within =

@@ -21,7 +21,8 @@ pub fn changes_reply(result: Result<Captured, Error>, roles: Option<(Hlc, Bytes)
     Ok(match result {
         Ok(Captured::Start(next)) => Reply::Changes(Changes { next, roles, ..Changes::default() }),
         Ok(Captured::Changes(batch, schemas)) => {
-            let is_bypassed = schemas.iter().any(|schema| bypasses_feed(schema).next().is_some());
+            let is_bypassed = schemas.iter().any(|schema| bypasses_feed(schema).next().is_some())
+                || schemas.array_windows().any(|[old, new]| new.returned_since(old).next().is_some());
             Reply::Changes(Changes { changes: batch.changes, next: Some(batch.through), roles, is_bypassed })
         }
         Ok(Captured::Hindered { group, why, lost_until }) => Reply::Hindered(Hindrance { group, why, lost_until }),

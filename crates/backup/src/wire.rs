@@ -204,7 +204,7 @@ pub struct Changes {
     pub next: Option<Timestamp>,
     /// See [`crate::Segment::roles`]; `None` if the node has no newer version.
     pub roles: Option<(Hlc, Bytes)>,
-    /// Whether a table [`crate::bypasses_feed`] during these changes.
+    /// Whether a table [`crate::bypasses_feed`] during these changes, or UNDROP returns one.
     pub is_bypassed: bool,
 }
 

@@ -84,7 +84,7 @@ pub(crate) fn name(subject: &Subject) -> String {
 pub(crate) fn lack(subject: &Subject, obstacle: &Obstacle) -> String {
     let why = match obstacle {
         Obstacle::Omitted(why) => format!("left out of the full backup: {}", plain(why)),
-        Obstacle::Bypassed => "it has changed its mode or was restored since the full backup".to_owned(),
+        Obstacle::Bypassed => "it has changed its mode, or was restored or undropped, since the full backup".to_owned(),
         Obstacle::ChangesMissing(from) => format!("its changes after {} are not in the backup", until(*from)),
         Obstacle::FullLost(folder) => format!("the full backup {} is missing or damaged", plain(folder)),
     };

@@ -10,7 +10,7 @@ use row_store::Snapshot;
 
 const VIEW: &str = "CREATE MATERIALIZED VIEW by_g AS SELECT * FROM t \
                     WHERE g IS NOT NULL AND p IS NOT NULL AND c IS NOT NULL PRIMARY KEY (g, p, c)";
-const UNIQUE: &str = "CREATE UNIQUE INDEX one_v ON t (v)";
+const UNIQUE: &str = "CREATE UNIQUE INDEX one_v ON t (v) WITH OPTIONS = {'allow_expiry': 'true'}";
 
 /// The differences of a complete check, sorted.
 fn found(report: &Report) -> Vec<String> {

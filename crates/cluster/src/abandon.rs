@@ -35,10 +35,13 @@ impl Abandonment {
     }
 }
 
-/// The keyspaces that have tables and use one of `ranges`, each with the percentage of its partitions there.
+/// The keyspaces that have rows and use one of `ranges`, each with the percentage of its partitions there.
 pub(crate) fn shares_of_keyspaces(schema: &Schema, ranges: &[Range]) -> Vec<(String, u8)> {
+    let has_rows = |keyspace: &&cql_txn::Keyspace| {
+        !keyspace.tables.is_empty() || schema.retention.tables().any(|(of, _)| of.id == keyspace.id)
+    };
     let mut keyspaces = Vec::new();
-    for keyspace in schema.keyspaces.values().filter(|keyspace| !keyspace.tables.is_empty()) {
+    for keyspace in schema.placed_keyspaces().filter(has_rows) {
         let ranges = ranges.iter().filter(|range| range.group == keyspace.replication.group());
         let width = |range: &Range| u128::from(range.end.0.abs_diff(range.start.map_or(i64::MIN, |start| start.0)));
         let tokens: u128 = ranges.map(width).sum();

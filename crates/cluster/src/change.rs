@@ -275,14 +275,14 @@ fn check_quorums(
     for shard in metadata.map.shards.iter().filter(|shard| !shard.is_closed) {
         let set = &shard.latest().current;
         let up = set.voters().iter().filter(|node| is_up(*node)).count();
-        let keyspace = schema.keyspaces.values().find(|keyspace| keyspace.replication.group() == shard.range.group);
+        let keyspace = schema.placed_keyspaces().find(|keyspace| keyspace.replication.group() == shard.range.group);
         if let Some(keyspace) = keyspace
             && set.has_voter(gone)
             && 2 * up <= set.nodes.len()
         {
             return Err(format!(
                 "node {0} is down, and part of keyspace {1} has {up} of {2} replicas up without it; start the nodes that \
-                 are down, or drop the keyspace; if the disk of node {0} is lost, run `accordd rebuild --node {0}` for it, \
+                 are down, or drop and purge the keyspace; if the disk of node {0} is lost, run `accordd rebuild --node {0}` for it, \
                  start it, and try again; if a majority is lost for good, see `accordd node abandon --help` and \
                  `accordd backup salvage --help`",
                 gone.0,

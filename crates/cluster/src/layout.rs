@@ -93,7 +93,7 @@ pub(crate) fn wanted_with(
     // A data centre exists for a keyspace only once one of its nodes has tokens.
     let mut owners = metadata.members.clone();
     owners.retain(|node, _| ring.iter().any(|(owner, _)| owner == node));
-    for keyspace in schema.keyspaces.values() {
+    for keyspace in schema.placed_keyspaces() {
         let (strategies, electorate) = groups.entry(keyspace.replication.group()).or_default();
         strategies.insert(Strategy::of(&keyspace.replication, &owners));
         *electorate = keyspace.replication.electorate().max(std::mem::take(electorate));

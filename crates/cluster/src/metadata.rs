@@ -187,7 +187,7 @@ impl Cluster {
 
     /// Whether the shards of every keyspace of `schema` exist and are open.
     pub fn has_placed(&self, schema: &cql_txn::Schema) -> bool {
-        let groups: BTreeSet<u8> = schema.keyspaces.values().map(|of| of.replication.group()).collect();
+        let groups: BTreeSet<u8> = schema.placed_keyspaces().map(|of| of.replication.group()).collect();
         groups.into_iter().all(|group| {
             let shards = || self.topology.shards_in(protocol::Range::whole(group)).map(|(_, shard)| shard);
             let ends = std::iter::once(None).chain(shards().map(|shard| Some(shard.range.end)));

@@ -249,7 +249,7 @@ impl<H: Hooks> Planner<'_, H> {
         let current = by_range(&next);
         let wanted = layout::wanted(&next, self.schema, &next.map.ring);
         let since = following(&next);
-        let is_used = |group| self.schema.keyspaces.values().any(|of| of.replication.group() == group);
+        let is_used = |group| self.schema.placed_keyspaces().any(|of| of.replication.group() == group);
         let new = overlay(&current, &wanted).into_iter().filter(|(_, shard, _)| shard.is_none());
         let new = new.filter_map(|(range, _, wanted)| {
             let placements = vec![Placement::new(since, wanted?.clone())];

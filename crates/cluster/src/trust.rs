@@ -124,14 +124,14 @@ impl Metadata {
 }
 
 impl Cluster {
-    /// The metadata with the `origin` of a node's rows, and without the blames of dropped tables and of nodes that have
+    /// The metadata with the `origin` of a node's rows, and without the blames of tables that cannot return and of nodes that have
     /// left. `None` if that changes nothing that matters.
     pub(crate) fn with_current_trust(&self, schema: &Schema, origin: Origin) -> Option<Metadata> {
         let Origin { node, rebuilt, has_received } = origin;
         let trust = &self.metadata.map.trust;
         // Stored metadata may come from a cut-over that has not recorded its receivers.
         let is_unrecorded = has_received && self.metadata.moving.is_none() && !trust.received.contains_key(&node);
-        let is_obsolete = |blamed, table| schema.has_dropped(table) || self.state_of(blamed) == "left";
+        let is_obsolete = |blamed, table| schema.has_discarded(table) || self.state_of(blamed) == "left";
         // Without a blame a rebuild needs no epoch, because a check learns of it from the handshakes.
         let rebuilt = rebuilt.filter(|journal| !trust.blames.is_empty() && trust.rebuilds.get(&node) < Some(journal));
         let has_obsolete = trust.blames.iter().any(|(blamed, table, _)| is_obsolete(blamed, table));

@@ -1,17 +1,21 @@
 //! Resolved DDL statements, their encoding, and their effect on a schema.
 
 mod alter;
+mod in_place;
 mod index;
+mod job;
 mod keyspace;
 pub mod mode_change;
 mod restored;
 mod timed_drop;
+mod undo;
 mod user_type;
 mod v2;
 mod v3;
 mod v4;
 mod v5;
 mod v6;
+mod v7;
 mod validate;
 #[cfg(test)]
 mod version_tests;
@@ -19,7 +23,10 @@ mod view;
 mod view_base;
 
 pub use alter::TableChange;
+pub use in_place::{ColumnChange, ColumnRules};
+pub use job::{JobChange, job_text_after};
 pub use timed_drop::DropStep;
+pub use undo::Purge;
 pub use user_type::TypeChange;
 pub use v2::apply_ddl;
 pub use view::ViewChange;
@@ -30,8 +37,8 @@ use cql_syntax::ast::IndexTarget;
 use cql_value::UserType;
 use cql_value::encoding::{Reader, put_bytes};
 use cql_value::error::{At, Class, Error};
-use imbl::OrdMap;
-use protocol::{Blob, TableId};
+
+use protocol::{Blob, Micros, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -53,12 +60,15 @@ pub(crate) const DDL_V5: u8 = 5;
 /// Like [`DDL_V5`], with strict tables. Only statements that need it use it.
 pub(crate) const DDL_V6: u8 = 6;
 
+/// Like [`DDL_V6`], with jobs and changes in place. Only statements that need it use it.
+pub(crate) const DDL_V7: u8 = 7;
+
 /// Flag in the version of a body that may write itself in place of the whole schema.
 pub(crate) const DDL_LOGGED: u8 = 0x80;
 
 /// Whether this build can execute a body of this version.
 pub fn is_known(version: u8) -> bool {
-    matches!(version & !DDL_LOGGED, DDL_V1 | DDL_V2 | DDL_V3 | DDL_V4 | DDL_V5 | DDL_V6)
+    matches!(version & !DDL_LOGGED, DDL_V1..=DDL_V7)
 }
 
 /// See [`crate::SchemaLog`].
@@ -222,6 +232,43 @@ pub enum Ddl {
         /// What happens to the view.
         change: ViewChange,
     },
+    /// A statement on a job, since version 7.
+    Job {
+        /// The keyspace of the table that it walks.
+        keyspace: String,
+        /// The name of the job.
+        name: String,
+        /// The id that the job has or gets.
+        id: u64,
+        /// The keyspace and name of the table that it writes, for which permission was checked.
+        written: Option<(String, String)>,
+        /// What happens to the job.
+        change: JobChange,
+    },
+    /// `ALTER TABLE … RENAME TO`, since version 7.
+    RenameTable {
+        /// The table's keyspace.
+        keyspace: String,
+        /// The table name.
+        name: String,
+        /// `IF EXISTS`
+        if_exists: bool,
+        /// The new name.
+        to: String,
+    },
+    /// A DROP or TRUNCATE whose rows stay for a day from this time since the Unix epoch, since version 7.
+    Retaining(Box<Self>, Micros),
+    /// UNDROP, since version 7.
+    Undrop {
+        /// The keyspace name.
+        keyspace: String,
+        /// `None` if the keyspace itself returns.
+        table: Option<String>,
+        /// The name after AS.
+        to: Option<String>,
+    },
+    /// PURGE, since version 7.
+    Purge(Purge),
 }
 
 /// The effect of a DDL statement, which the client port reports in a SCHEMA_CHANGE result.
@@ -260,7 +307,7 @@ pub fn apply_body(schema: &Schema, body: &Blob) -> Result<(Schema, Change), Erro
     match (body.version & !DDL_LOGGED, Ddl::decode(&body.bytes)) {
         (DDL_V1, Some(ddl)) if version1::can_encode(&ddl) => apply_common(schema, &ddl),
         (DDL_V2, Some(ddl)) => v3::apply_at_v2(schema, &ddl),
-        (DDL_V3 | DDL_V4 | DDL_V5 | DDL_V6, Some(ddl)) => apply_ddl(schema, &ddl),
+        (DDL_V3..=DDL_V7, Some(ddl)) => apply_ddl(schema, &ddl),
         _ => Err(Error::server("this DDL statement cannot be read by this build")),
     }
 }
@@ -273,6 +320,11 @@ fn apply_common(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
     let mut next = schema.clone();
     let change = match ddl {
         Ddl::View { keyspace, base, name, change } => next.change_view(keyspace, base.as_deref(), name, change),
+        Ddl::Job { keyspace, name, id, change, .. } => next.change_job(keyspace, name, *id, change),
+        Ddl::Retaining(..) => Err(Error::server("internal error: the statement is executed without its time")),
+        Ddl::Undrop { keyspace, table, to } => next.undrop(keyspace, table.as_deref(), to.as_deref()),
+        Ddl::Purge(purge) => next.purge(purge),
+        Ddl::RenameTable { keyspace, name, if_exists, to } => next.rename_table(keyspace, name, to, *if_exists),
         Ddl::CreateKeyspace { name, if_not_exists, replication, durable_writes } => {
             next.create_keyspace(name, *if_not_exists, replication, *durable_writes)
         }
@@ -298,6 +350,7 @@ fn apply_common(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
     }?;
     if change.kind != ChangeKind::Nothing {
         next.follow_base(schema, ddl)?;
+        next.check_jobs(schema, ddl)?;
         next.version += 1;
     }
     Ok((next, change))
@@ -326,6 +379,10 @@ impl Ddl {
     /// Validates the statement and encodes it as a transaction body.
     pub fn encode(&self, schema: &Schema) -> Result<Blob, Error> {
         self.validate(schema)?;
+        // A test suite truncates often, which should not write the whole schema each time.
+        if let Self::Retaining(..) = self {
+            return Ok(self.body(DDL_V7 | DDL_LOGGED));
+        }
         if let Some(extended) = self.at_v5(schema) {
             return Ok(extended.encode_valid(schema));
         }
@@ -365,6 +422,7 @@ impl Ddl {
         let version = match self {
             // Both versions execute these alike.
             Self::DropKeyspace { .. } | Self::DropTable { .. } | Self::Truncate { .. } => DDL_V1,
+            _ if self.v7_feature().is_some() => DDL_V7,
             _ if self.v6_feature().is_some() => DDL_V6,
             _ if self.v5_feature().is_some() => DDL_V5,
             _ if self.v4_feature().is_some() => DDL_V4,
@@ -401,49 +459,13 @@ impl Ddl {
         }
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    /// The statement in the bytes of a body.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
         decode_exactly(bytes)
     }
 }
 
 impl Schema {
-    fn create_keyspace(
-        &mut self,
-        name: &str,
-        if_not_exists: bool,
-        replication: &Replication,
-        durable_writes: bool,
-    ) -> Result<Change, Error> {
-        if self.keyspaces.contains_key(name) {
-            let nothing = Change::of(ChangeKind::Nothing, name, "");
-            return if if_not_exists { Ok(nothing) } else { Err(exists(name, "")) };
-        }
-        let replication = self.placed(name, replication)?;
-        if self.keyspaces.len() >= KEYSPACES_MAX {
-            return Err(invalid(format!("there are {KEYSPACES_MAX} keyspaces already; drop one first")));
-        }
-        let keyspace = Keyspace {
-            id: self.next_keyspace,
-            name: name.to_owned(),
-            replication,
-            durable_writes,
-            tables: OrdMap::new(),
-            types: OrdMap::new(),
-            comments: OrdMap::new(),
-        };
-        self.next_keyspace += 1;
-        self.keyspaces.insert(name.to_owned(), keyspace);
-        Ok(Change::of(ChangeKind::Created, name, ""))
-    }
-
-    fn drop_keyspace(&mut self, name: &str, if_exists: bool) -> Result<Change, Error> {
-        match self.keyspaces.remove(name) {
-            Some(_) => Ok(Change::of(ChangeKind::Dropped, name, "")),
-            None if if_exists => Ok(Change::of(ChangeKind::Nothing, name, "")),
-            None => Err(invalid(format!("keyspace {name} does not exist"))),
-        }
-    }
-
     fn create_table(&mut self, keyspace: &str, if_not_exists: bool, table: &Table) -> Result<Change, Error> {
         let (count, id) = (self.table_count(), TableId(self.next_table));
         let tables = &mut self.keyspace_mut(keyspace)?.tables;
@@ -496,7 +518,7 @@ fn exists(keyspace: &str, table: &str) -> Error {
 }
 
 impl Ddl {
-    /// Whether the statement creates or drops an object that can have grants.
+    /// Whether the statement creates, renames or drops an object that can have grants.
     pub fn changes_grants(&self) -> bool {
         matches!(
             self,
@@ -504,6 +526,8 @@ impl Ddl {
                 | Self::DropKeyspace { .. }
                 | Self::CreateTable { .. }
                 | Self::DropTable { .. }
+                | Self::RenameTable { .. }
+                | Self::Undrop { .. }
                 | Self::View { change: ViewChange::Drop { .. }, .. }
         )
     }

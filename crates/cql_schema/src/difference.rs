@@ -76,7 +76,8 @@ impl Schema {
     /// of `old` that are gone.
     pub fn update_dropped(&self, old: &Self, dropped: &mut DroppedTables) -> BTreeSet<u8> {
         let changed = self.changed_tables(old);
-        if changed.new.iter().chain(changed.old.iter().map(|(_, table)| table)).any(|table| table.is_followed()) {
+        let mut all = changed.new.iter().chain(changed.old.iter().map(|(_, table)| table));
+        if all.any(|table| table.is_followed()) || self.retention != old.retention {
             dropped.generations = self.generations();
         }
         let mut gone = BTreeMap::from_iter(changed.old.iter().map(|(group, table)| (table.id, *group)));

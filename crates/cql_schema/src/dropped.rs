@@ -5,6 +5,9 @@ use super::{Column, ColumnKind, Table};
 /// The name of the column follows. The value is the time, the kind and the type, with spaces between them.
 const OPTION_PREFIX: &str = "dropped:";
 
+/// A name that a column has had before a RENAME follows. The value is its type.
+const RENAMED_PREFIX: &str = "renamed:";
+
 /// The last column of its name that was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DroppedColumn<'t> {
@@ -52,24 +55,26 @@ impl Table {
         self.options.insert(format!("{OPTION_PREFIX}{}", column.name), value);
     }
 
-    /// Fails if `column` has the name of a dropped one whose values it would misread. Drivers go on encoding a bound value
-    /// for the type that they were told first, and a request does not say which that was.
+    pub(crate) fn record_renamed(&mut self, column: &Column) {
+        self.options.insert(format!("{RENAMED_PREFIX}{}", column.name), column.ty.cql_name().into_owned());
+    }
+
+    /// Fails if `column` has the name of a dropped or renamed one whose values it would misread. Drivers go on encoding a
+    /// bound value for the type that they were told first, and a request does not say which that was.
     ///
     /// Only the coordinator checks this, because earlier releases have stored such statements.
     pub(crate) fn check_added_again(&self, column: &Column) -> Result<(), String> {
         let name = &column.name;
-        let Some(old) = self.dropped_columns().find(|old| old.name == name && self.column(name).is_none()) else {
-            return Ok(());
-        };
         let new = column.ty.cql_name();
-        if is_same_encoding(old.ty, &new) {
-            return Ok(());
+        let dropped = self.dropped_columns().find(|old| old.name == name).map(|old| ("dropped", old.ty));
+        let renamed = self.options.get(&format!("{RENAMED_PREFIX}{name}")).map(|ty| ("renamed", ty.as_str()));
+        match dropped.into_iter().chain(renamed).find(|(_, old)| !is_same_encoding(old, &new)) {
+            Some((was, old)) if self.column(name).is_none() => Err(format!(
+                "cannot add the {was} column {name} again with type {new}, because a running application would still \
+                 send values of its previous type {old}; choose another name"
+            )),
+            _ => Ok(()),
         }
-        Err(format!(
-            "cannot add the dropped column {name} again with type {new}, because a running application would still send \
-             values of its previous type {}; choose another name",
-            old.ty
-        ))
     }
 
     /// The columns that were dropped with a record of it, by name.

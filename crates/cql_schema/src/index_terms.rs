@@ -79,7 +79,7 @@ impl Definition {
         let keys = self.ty.contained(true);
         let values = self.ty.contained(false);
         match (self.target, self.ty.unfrozen()) {
-            (IndexTarget::Full, _) => term([(Some(&self.ty), &self.analyzer.apply(value))]),
+            (IndexTarget::Full, _) => term([(Some(&self.ty), &self.analyzer.apply(&self.ty.widened(value)))]),
             (IndexTarget::Keys, _) => term([(keys, &self.analyzer.apply(key))]),
             (IndexTarget::Entries, _) => term([(keys, key), (values, value)]),
             (_, Type::Set(_)) => term([(values, &self.analyzer.apply(key))]),

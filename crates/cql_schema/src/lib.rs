@@ -15,6 +15,7 @@ pub(crate) mod feed;
 mod fence;
 mod index;
 pub mod index_terms;
+mod job;
 mod kept_deletions;
 mod log;
 mod mode_change;
@@ -22,6 +23,7 @@ pub(crate) mod options;
 mod redaction;
 mod replication;
 pub mod resolve;
+mod retention;
 mod staging;
 #[cfg(test)]
 mod testing;
@@ -38,11 +40,13 @@ pub use feed::FeedState;
 pub use fence::{Fence, Pause};
 pub use index::Index;
 pub use index::{SIMILARITY_FUNCTION, VECTOR_TUNING};
+pub use job::{Job, JobProgress, JobState, JobStatement, JobTable, JobWork};
 pub use log::SchemaLog;
 pub use mode_change::{Frozen, ModeChange};
 pub use options::Setting;
 pub use redaction::QUOTED_DUPLICATES;
 pub use replication::{Electorate, Layout, Replication};
+pub use retention::{RETENTION_PERIOD, Removal, Retained, Retention};
 pub use unique::UniqueIndex;
 pub use view::{Build, View, ViewKind};
 
@@ -96,6 +100,9 @@ pub struct Schema {
     /// A schema that has never had a captured table is encoded as in the first release.
     #[serde(default, skip_serializing_if = "FeedState::is_unused")]
     pub feed: FeedState,
+    /// What can be undone. Once it is used, its encoding follows that of the other fields.
+    #[serde(skip)]
+    pub retention: Retention,
 }
 
 /// A keyspace with its replication, tables and user types.
@@ -241,8 +248,15 @@ impl Schema {
 
     /// The schema of a new cluster whose largest replication group is `largest_group`.
     pub fn new(largest_group: u8) -> Self {
-        let feed = FeedState::default();
-        Self { version: 0, largest_group, keyspaces: OrdMap::new(), next_keyspace: 1, next_table: FIRST_TABLE, feed }
+        Self {
+            version: 0,
+            largest_group,
+            keyspaces: OrdMap::new(),
+            next_keyspace: 1,
+            next_table: FIRST_TABLE,
+            feed: FeedState::default(),
+            retention: Retention::default(),
+        }
     }
 
     /// A schema of tables whose rows the caller holds, for `prepare_local`. Each has its keyspace, its name and
@@ -294,7 +308,11 @@ impl Schema {
 
     /// Encodes the schema for storage: format byte, schema version, MessagePack body.
     pub fn encode(&self) -> Vec<u8> {
-        encode_versioned(self.version, self)
+        let mut bytes = encode_versioned(self.version, self);
+        if !self.retention.is_unused() {
+            rmp_serde::encode::write(&mut bytes, &self.retention).expect("encoding into a vector cannot fail");
+        }
+        bytes
     }
 
     /// Reads the stored form, which may be a [`SchemaLog`] with a snapshot.
@@ -312,9 +330,14 @@ impl Schema {
 
     fn decode_snapshot(bytes: &[u8]) -> Result<Self, Error> {
         let schema = || -> Option<Self> {
-            let (version, schema): (u64, Self) = decode_versioned(bytes)?;
+            let version = stored_version(bytes)?;
+            let mut rest = &bytes[HEAD_BYTES..];
+            let mut schema: Self = decode_next(&mut rest)?;
+            if !rest.is_empty() {
+                schema.retention = decode_exactly(rest)?;
+            }
             let is_well_formed =
-                schema.keyspaces.values().all(|keyspace| keyspace.tables.values().all(Table::is_well_formed));
+                schema.tables().chain(schema.retention.tables()).all(|(_, table)| table.is_well_formed());
             (schema.version == version && is_well_formed).then_some(schema)
         };
         schema().ok_or_else(|| Error::server(format!("the stored schema of {} bytes cannot be read", bytes.len())))
@@ -401,6 +424,12 @@ impl Table {
         }
     }
 
+    /// Puts the columns outside the primary key in the order of `SELECT *`.
+    pub(crate) fn sort_columns(&mut self) {
+        let keys = self.partition_key().len() + self.clustering().len();
+        self.columns[keys..].sort_by(|left, right| (left.kind, &left.name).cmp(&(right.kind, &right.name)));
+    }
+
     fn count(&self, kind: ColumnKind) -> usize {
         self.columns.iter().filter(|column| column.kind == kind).count()
     }
@@ -448,10 +477,14 @@ pub fn stored_version(bytes: &[u8]) -> Option<u64> {
 /// Decodes exactly one MessagePack value; trailing bytes are an error.
 pub fn decode_exactly<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     let mut rest = bytes;
-    let mut deserializer = rmp_serde::Deserializer::new(&mut rest);
+    decode_next(&mut rest).filter(|_| rest.is_empty())
+}
+
+/// Takes one MessagePack value from the start of `bytes`.
+fn decode_next<'a, T: Deserialize<'a>>(bytes: &mut &[u8]) -> Option<T> {
+    let mut deserializer = rmp_serde::Deserializer::new(bytes);
     deserializer.set_max_depth(96);
-    let value = T::deserialize(&mut deserializer).ok()?;
-    rest.is_empty().then_some(value)
+    T::deserialize(&mut deserializer).ok()
 }
 
 #[cfg(test)]

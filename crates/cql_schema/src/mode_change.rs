@@ -72,15 +72,18 @@ impl Table {
         };
     }
 
-    /// Whether `other` is this table at another step of its change of mode or of a view's build, which drivers cannot
-    /// tell apart.
+    /// Whether `other` is this table at another step of its change of mode, of a view's build or of a job, which
+    /// drivers cannot tell apart.
     pub fn differs_only_in_progress(&self, other: &Self) -> bool {
         let mut advanced = self.clone();
         if let (Some(_), Some(change)) = (self.mode_change(), other.mode_change()) {
             advanced.set_mode_change(Some(change));
         }
         advanced.copy_view_state(other);
-        advanced == *other && self.is_failed_index() == other.is_failed_index()
+        let mut later = other.clone();
+        advanced.remove_job_state();
+        later.remove_job_state();
+        advanced == later && self.is_failed_index() == other.is_failed_index()
     }
 
     /// Whether `storage` holds rows of this table. Two do while it changes its mode.

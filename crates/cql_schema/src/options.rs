@@ -23,6 +23,7 @@ pub(super) const GC_GRACE_DEFAULT: &str = "864000";
 
 /// The table option that makes a transactional table keep its tombstones.
 pub(crate) const KEEP_DELETIONS: &str = "keep_deletions";
+const AUTO_SNAPSHOT: &str = "allow_auto_snapshot";
 
 /// `accordd import` refuses to write to a table that has it.
 pub(crate) const IMPORT_FINISHED: &str = "import_finished";
@@ -78,7 +79,7 @@ type Parse = fn(&str) -> Result<Setting, Error>;
 const OPTIONS: &[(&str, Option<&str>, Parse)] = &[
     ("id", None, uuid),
     ("additional_write_policy", Some("99p"), retry_policy),
-    ("allow_auto_snapshot", Some("true"), boolean),
+    (AUTO_SNAPSHOT, Some("true"), boolean),
     ("bloom_filter_fp_chance", Some("0.01"), |text| double(text, 0.000_067_1..=1.0)),
     ("caching", Some("{'keys': 'ALL'}"), maps::caching),
     ("cdc", Some("false"), boolean),
@@ -122,6 +123,11 @@ impl Table {
             options.remove(crate::feed::CDC);
         }
         settings(&options)
+    }
+
+    /// Whether its rows may stay after a DROP or TRUNCATE.
+    pub(crate) fn allows_auto_snapshot(&self) -> bool {
+        self.options.get(AUTO_SNAPSHOT).and_then(|text| parse_boolean(text)) != Some(false)
     }
 
     /// Whether transactions retain the deletions without USING TIMESTAMP too. Counters have no timestamps to lose by.

@@ -1,13 +1,18 @@
 //! Resolves parsed DDL statements and checks their structure. Conflicts with the current schema are found at execution.
 
+mod column;
 mod comment;
 mod copy;
 mod index;
+mod job;
 mod keyspace;
 pub mod types;
+mod undo;
 mod view;
 
-use crate::ddl::{Ddl, TableChange, TypeChange};
+pub use job::{check_job_name, job_rate};
+
+use crate::ddl::{ColumnRules, Ddl, TableChange, TypeChange};
 use crate::{COLUMNS_MAX, Column, ColumnKind, KEY_COLUMNS_MAX, Schema, Table, TransactionalMode, options};
 use cql_syntax::ast::{
     AlterTable, AlterType, Alteration, ColumnDefinition, Constraint, CreateTable, CreateType, Name, PrimaryKey,
@@ -67,6 +72,8 @@ pub fn ddl(
         StatementKind::CreateUniqueIndex(create) => view::unique_index(create, schema, keyspace)?,
         StatementKind::View(statement) => view::resolve(statement, schema, keyspace)?,
         StatementKind::DropIndex(drop) => index::drop(drop, schema, keyspace)?,
+        StatementKind::Undo(statement) => undo::resolve(statement, keyspace)?,
+        StatementKind::Job(statement) => job::existing(statement, schema, keyspace)?,
         _ => return Ok(None),
     };
     Ok(Some(ddl))
@@ -183,8 +190,19 @@ fn alter_table(
     stored_text: ConstraintText,
 ) -> Result<Ddl, Error> {
     let keyspace = keyspace_of(&alter.table, current)?;
+    let name = alter.table.name.text.clone();
     let change = match &alter.change {
-        Alteration::Add { if_not_exists, columns } => {
+        Alteration::RenameTo(to) => {
+            check_name(to, "table", TABLE_NAME_MAX, Class::Config)?;
+            return Ok(Ddl::RenameTable { keyspace, name, if_exists: alter.if_exists, to: to.text.clone() });
+        }
+        Alteration::Column(column, alteration) => match schema.table(&keyspace, &name) {
+            Some(table) => column::change((schema, &keyspace, table), column, alteration, stored_text)?,
+            // This changes nothing, even if the table is created meanwhile.
+            None if alter.if_exists => TableChange::With { mode: None, options: BTreeMap::new() },
+            None => return Err(Error::missing(alter.table.name.at, format!("table {keyspace}.{name} does not exist"))),
+        },
+        Alteration::Add { if_not_exists, columns, .. } => {
             let no_key = PrimaryKey { partition: Vec::new(), clustering: Vec::new() };
             if let Some(column) = columns.iter().find(|column| column.is_primary_key) {
                 let message =
@@ -201,19 +219,26 @@ fn alter_table(
             }
             let checks = added.iter().zip(columns).map(|(column, given)| stored_text(column, &given.constraints));
             let checks: Vec<String> = checks.collect::<Result<_, _>>()?;
-            if checks.iter().all(String::is_empty) {
+            let defaults =
+                added.iter().zip(columns).map(|(of, given)| column::default_text(of, given.default.as_ref()));
+            let mut rules = ColumnRules { defaults: defaults.collect::<Result<_, _>>()?, fills_at: None };
+            if rules.defaults.iter().all(String::is_empty) {
+                rules.defaults.clear();
+            }
+            if checks.iter().all(String::is_empty) && rules.defaults.is_empty() {
                 TableChange::Add { if_not_exists: *if_not_exists, columns: added }
             } else {
-                TableChange::AddChecked { if_not_exists: *if_not_exists, columns: added, checks }
+                TableChange::AddChecked { if_not_exists: *if_not_exists, columns: added, checks, rules }
             }
         }
-        Alteration::Check { if_exists, column, constraints } => {
+        Alteration::Check { if_exists, column, constraints, .. } => {
             let known = schema.table(&keyspace, &alter.table.name.text).and_then(|table| table.column(&column.text));
             TableChange::Check {
                 if_exists: *if_exists,
                 column: column.text.clone(),
                 ty: known.map(|known| known.ty.clone()),
                 text: known.map_or(Ok(String::new()), |known| stored_text(known, constraints))?,
+                checks_rows: false,
             }
         }
         Alteration::Drop { if_exists, columns, .. } => {
@@ -222,6 +247,11 @@ fn alter_table(
             if *if_exists { TableChange::DropIfExists(names) } else { TableChange::Drop(names) }
         }
         Alteration::Rename { if_exists, columns } => {
+            let kind_of = |column: &Name| Some(schema.table(&keyspace, &name)?.column(&column.text)?.kind);
+            if let Some((from, _)) = columns.iter().find(|(from, _)| kind_of(from) >= Some(ColumnKind::Static)) {
+                let message = format!("column {} is not part of the primary key; write RENAME COLUMN", from.text);
+                return Err(Error::invalid(from.at, message));
+            }
             let names = columns.iter().map(|(from, to)| Ok((from.text.clone(), bounded(to)?)));
             let names = names.collect::<Result<_, Error>>()?;
             if *if_exists { TableChange::RenameIfExists(names) } else { TableChange::Rename(names) }
@@ -234,7 +264,6 @@ fn alter_table(
             TableChange::With { mode, options }
         }
     };
-    let name = alter.table.name.text.clone();
     Ok(Ddl::AlterTable { keyspace, name, if_exists: alter.if_exists, change })
 }
 
@@ -264,8 +293,11 @@ fn table(create: &CreateTable, schema: &Schema, keyspace: &str, stored_text: Con
     let mut table = Table { id, name, columns, next_column, transactional_mode: mode, options, indexes: Vec::new() };
     for position in 0..table.columns.len() {
         let column = &table.columns[position];
-        let text = stored_text(column, &create.columns[usize::from(column.id)].constraints)?;
-        table.set_checks(column.id, &text);
+        let (id, given) = (column.id, &create.columns[usize::from(column.id)]);
+        let checks = stored_text(column, &given.constraints)?;
+        let default = column::default_text(column, given.default.as_ref())?;
+        table.set_checks(id, &checks);
+        table.set_default(id, &default);
     }
     Ok(table)
 }

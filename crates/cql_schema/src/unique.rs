@@ -9,6 +9,12 @@ const LOWER_CASE: (&str, &str) = ("case_sensitive", "false");
 /// The options that change how an index compares text.
 const OPTIONS: [(&str, &str); 3] = [("ascii", "true"), LOWER_CASE, ("normalize", "true")];
 
+/// The option with which a unique value may expire before its row, and how the index stores it.
+pub(crate) const EXPIRY_OPTION: &str = "allow_expiry";
+pub(crate) const ALLOWS_EXPIRY: &str = "view:expires";
+/// Marks an index that was created without that option, from cluster version 7 on.
+pub(crate) const LASTS: &str = "view:lasts";
+
 fn analyzer_of((name, value): (&str, &str)) -> Analyzer {
     Analyzer::of(&[(name.to_owned(), value.to_owned())].into())
 }
@@ -61,6 +67,18 @@ impl<'t> UniqueIndex<'t> {
             return Vec::new();
         };
         OPTIONS.into_iter().filter(|option| analyzer.0 & analyzer_of(*option).0 != 0).collect()
+    }
+}
+
+impl Table {
+    /// Whether it holds a unique index whose values must last as long as their rows.
+    pub fn has_lasting_values(&self) -> bool {
+        self.options.contains_key(LASTS)
+    }
+
+    /// The option about expiry that the statement of this unique index had, if any.
+    pub fn expiry_option(&self) -> Option<(&'static str, &'static str)> {
+        self.options.contains_key(ALLOWS_EXPIRY).then_some((EXPIRY_OPTION, "true"))
     }
 }
 

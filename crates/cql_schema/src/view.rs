@@ -248,6 +248,11 @@ impl Table {
         self.view_names().next().is_some() || self.has_row_images() || self.fence().is_some()
     }
 
+    /// Whether replicas refuse the writes that lack its generation.
+    pub fn enforces_generation(&self) -> bool {
+        self.has_views_or_images() || self.is_being_checked()
+    }
+
     /// See the module's description.
     pub fn generation(&self) -> u32 {
         self.options.get(GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0)
@@ -288,9 +293,11 @@ impl Schema {
         self.tables().filter_map(|(keyspace, table)| Some((keyspace, table, table.view()?)))
     }
 
-    /// The generation that the writes to each table with views, row images or a fence must know, sorted by table.
+    /// The generation that the writes to each table that enforces one must know, sorted by table.
     pub(crate) fn generations(&self) -> Vec<(TableId, u32)> {
-        let tables = self.tables().map(|(_, table)| table).filter(|table| table.has_views_or_images());
+        // UNDROP must not admit a write that was bound before a view of its table was built.
+        let all = self.tables().chain(self.retention.tables());
+        let tables = all.map(|(_, table)| table).filter(|table| table.enforces_generation());
         let mut generations = Vec::from_iter(tables.map(|table| (table.id, table.generation())));
         generations.sort_unstable();
         generations

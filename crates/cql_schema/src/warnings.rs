@@ -25,6 +25,19 @@ impl Ddl {
             }
             Self::CreateTable { table, .. } => of_options(&table.options),
             Self::AlterTable { change: TableChange::With { options, .. }, .. } => of_options(options),
+            Self::AlterTable { change: TableChange::AddChecked { columns, checks, rules, .. }, .. } => {
+                let unfilled = columns.iter().zip(checks).zip(&rules.defaults).filter(|((_, checks), default)| {
+                    !default.is_empty()
+                        && (rules.fills_at.is_none() || crate::check::adds_constraint(checks, "NOT NULL"))
+                });
+                Vec::from_iter(unfilled.map(|((column, _), default)| {
+                    let name = quote_name(&column.name);
+                    format!(
+                        "the stored rows keep null in column {name}; to fill them, create a job with \
+                         SET {name} = {default} WHERE {name} IS NULL"
+                    )
+                }))
+            }
             Self::View { change: ViewChange::Create { view, .. }, .. } => contradictions(&view.options),
             Self::View { change: ViewChange::Alter { options, .. }, .. } => contradictions(options),
             _ => Vec::new(),
@@ -41,9 +54,9 @@ impl Ddl {
         let old = table.check_text(known)?;
         let mut changed = table.clone();
         changed.set_checks(known.id, text);
-        // DROP CHECK has no new text, and says itself what it does.
-        let new = changed.check_text(known)?;
-        (new != old).then(|| {
+        // DROP CHECK and DROP NOT NULL add nothing, and say themselves what they do.
+        let new = changed.check_text(known).filter(|new| crate::check::adds_constraint(&old, new))?;
+        crate::check::adds_constraint(&new, &old).then(|| {
             format!(
                 "CHECK {new} has replaced CHECK {old} of column {keyspace}.{name}.{column}; \
                  a column has one CHECK, so join with AND all that must hold"

@@ -7,6 +7,7 @@ mod failed_start;
 mod feed;
 mod handshake;
 mod interactive;
+mod jobs;
 mod kept_deletions;
 mod language;
 mod limits;

@@ -11,6 +11,7 @@ pub(crate) enum Command {
     Help,
     HelpRoles,
     HelpCopy,
+    HelpChanges,
     Copy,
     /// Reconnects as another user. Prompts if there is no password.
     Login {
@@ -68,6 +69,9 @@ pub(crate) fn parse(text: &str) -> Result<Command, String> {
         ["HELP", "ROLES" | "USERS" | "PERMISSIONS" | "GRANT" | "REVOKE" | "LIST", ..]
         | ["HELP", _, "ROLE" | "USER"] => Ok(Command::HelpRoles),
         ["HELP", "COPY", ..] => Ok(Command::HelpCopy),
+        ["HELP", "CHANGES" | "JOB" | "JOBS" | "UNDROP" | "PURGE" | "RENAME" | "DEFAULT", ..]
+        | ["HELP", _, "JOB"]
+        | ["HELP", "ALTER", "TABLE"] => Ok(Command::HelpChanges),
         ["HELP", ..] => Ok(Command::Help),
         ["EXIT" | "QUIT"] => Ok(Command::Exit),
         ["EXPAND"] => Ok(Command::Expand(None)),
@@ -142,6 +146,7 @@ mod tests {
         for text in ["SELECT 1", "USE bank", "BEGIN TRANSACTION", "helper", "- 1"] {
             assert_eq!(parse(text), Ok(Command::Server), "{text}");
         }
+        assert_eq!(parse("help create job"), Ok(Command::HelpChanges));
         assert_eq!(parse("help me"), Ok(Command::Help));
         assert_eq!(parse("Quit"), Ok(Command::Exit));
         assert_eq!(parse("expand on"), Ok(Command::Expand(Some(true))));

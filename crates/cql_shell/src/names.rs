@@ -5,7 +5,7 @@ pub(crate) const NAMES_MAX: usize = 10_000;
 /// Maximum number of completion candidates.
 const CANDIDATES_MAX: usize = 200;
 
-const KEYWORDS: [&str; 92] = [
+const KEYWORDS: [&str; 100] = [
     "ALL",
     "ALTER",
     "AND",
@@ -16,12 +16,15 @@ const KEYWORDS: [&str; 92] = [
     "BEGIN",
     "BETWEEN",
     "BY",
+    "CANCEL",
     "CLUSTERING",
+    "COLUMN",
     "COMMIT",
     "CONSISTENCY",
     "CONTAINS",
     "COPY",
     "CREATE",
+    "DEFAULT",
     "DELETE",
     "DESC",
     "DESCRIBE",
@@ -42,6 +45,7 @@ const KEYWORDS: [&str; 92] = [
     "INSERT",
     "INTO",
     "IS",
+    "JOB",
     "JSON",
     "KEY",
     "KEYSPACE",
@@ -64,8 +68,11 @@ const KEYWORDS: [&str; 92] = [
     "PERMISSION",
     "PERMISSIONS",
     "PRIMARY",
+    "PURGE",
     "QUIT",
+    "RENAME",
     "REPLICATION",
+    "RESUME",
     "REVOKE",
     "ROLE",
     "ROLES",
@@ -87,6 +94,7 @@ const KEYWORDS: [&str; 92] = [
     "TRANSACTIONAL_MODE",
     "TRUNCATE",
     "TTL",
+    "UNDROP",
     "UNIQUE",
     "UNLOGGED",
     "UPDATE",

@@ -80,6 +80,7 @@ impl Shell {
             Command::Server => self.execute(statement, source).await,
             Command::Help => self.print(HELP),
             Command::HelpRoles => self.print(HELP_ROLES),
+            Command::HelpChanges => self.print(HELP_CHANGES),
             Command::HelpCopy => self.print(copy::HELP),
             Command::Copy => self.copy(&statement.text, source).await,
             Command::Login { user, password } => match self.log_in(user, password).await {
@@ -295,9 +296,24 @@ permission: ALL PERMISSIONS, ALTER, AUTHORIZE, CREATE, DESCRIBE, DROP, MODIFY, S
 resource:   ALL KEYSPACES, KEYSPACE keyspace, TABLE [keyspace.]table, ALL ROLES, ROLE role
 ";
 
+const HELP_CHANGES: &str = "\
+Changing a transactional table and its rows:
+  ALTER TABLE table RENAME TO name | RENAME COLUMN column TO name;
+  ALTER TABLE table ADD column type [NOT NULL] [DEFAULT value] [CHECK constraints];
+  ALTER TABLE table ALTER column TYPE type | SET DEFAULT value | DROP DEFAULT | SET NOT NULL | DROP NOT NULL;
+  CREATE JOB [IF NOT EXISTS] job [WITH rows_per_second = n] AS change;
+  ALTER JOB job WITH rows_per_second = n;
+  CANCEL JOB job;  RESUME JOB job;  DROP JOB [IF EXISTS] job;
+  UNDROP TABLE table [AS name];  UNDROP KEYSPACE keyspace [AS name];
+  PURGE TABLE [IF EXISTS] table;  PURGE KEYSPACE [IF EXISTS] keyspace;  PURGE ALL;
+change: an UPDATE or DELETE with any WHERE, or INSERT INTO table [(columns)] SELECT ... [IF NOT EXISTS]
+The tables accord.jobs and accord.dropped list the jobs, and what UNDROP can return.
+";
+
 const HELP: &str = "\
 End a statement with ;, BEGIN TRANSACTION with COMMIT TRANSACTION and a batch with APPLY BATCH. Shell commands:
   HELP                              show this help
+  HELP CHANGES                      show the statements for jobs, renames, defaults and undoing a DROP
   HELP ROLES                        show the statements for roles and permissions
   LOGIN user ['password']           reconnect as another user; prompts if the password is omitted
   USE keyspace                      set the keyspace for unqualified names

@@ -1,14 +1,18 @@
 //! The syntax tree of a statement, before names are resolved.
 
 mod ddl;
+mod job;
 mod term;
 mod transaction;
+mod undo;
 mod view;
 
 pub use cql_value::arithmetic::Operator;
 pub use ddl::*;
+pub use job::*;
 pub use term::*;
 pub use transaction::*;
+pub use undo::*;
 pub use view::*;
 
 use cql_value::error::At;
@@ -61,6 +65,10 @@ pub enum StatementKind {
     CreateUniqueIndex(CreateUniqueIndex),
     /// `CREATE`, `ALTER` or `DROP MATERIALIZED VIEW`
     View(ViewStatement),
+    /// `CREATE`, `ALTER`, `CANCEL`, `RESUME` or `DROP JOB`
+    Job(JobStatement),
+    /// `UNDROP` or `PURGE`
+    Undo(Undo),
     /// The start or the end of an interactive transaction.
     Control(Control),
     /// `BEGIN BATCH … APPLY BATCH`
@@ -191,9 +199,9 @@ pub enum RelationTest {
     Entry(Term, Comparison, Term),
     /// `column LIKE term`
     Like(Term),
-    /// `column IS NOT NULL`, which only views and unique indexes can serve.
+    /// `column IS NOT NULL`
     NotNull,
-    /// `column IS NULL`, likewise.
+    /// `column IS NULL`
     IsNull,
     /// A comparison, IN or NOT IN of `(columns)` with tuples; the column of the relation is the first of them.
     Tuple(Vec<Name>, Box<Self>),

@@ -1,12 +1,14 @@
 //! Prints statements as one line of CQL, with upper-case keywords and names quoted only where necessary.
 
 mod ddl;
+mod job;
 #[cfg(test)]
 mod laws;
 mod transaction;
+mod undo;
 mod view;
 
-pub use ddl::Constraints;
+pub use ddl::{Constraints, Value};
 pub use view::Where;
 
 use crate::ast::{
@@ -86,6 +88,8 @@ impl Printer<'_, '_> {
             StatementKind::CreateIndex(create) => self.create_index(create),
             StatementKind::CreateUniqueIndex(create) => self.create_unique_index(create),
             StatementKind::View(statement) => self.view(statement),
+            StatementKind::Job(statement) => self.job(statement),
+            StatementKind::Undo(statement) => self.undo(statement),
             StatementKind::Control(Control::Start) => self.text("START TRANSACTION"),
             StatementKind::Control(Control::StartReadOnly) => self.text("START TRANSACTION READ ONLY"),
             StatementKind::Control(Control::Commit) => self.text("COMMIT"),

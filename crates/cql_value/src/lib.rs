@@ -27,6 +27,7 @@ mod similarity;
 mod text;
 mod vector;
 mod vint;
+mod widening;
 mod zone;
 
 pub use analyzer::Analyzer;

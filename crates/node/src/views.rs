@@ -5,10 +5,10 @@ use crate::schema::board::SchemaBoard;
 use crate::topology::TopologyService;
 use crate::workers::Worker;
 use cql_server::{Answer, NewTxn};
-use cql_txn::program::{BuildTask, Builder, TaskResult};
+use cql_txn::program::{BuildTask, Builder, JobRights, TaskResult};
 use feed::coverage::{self, Keys};
 use protocol::message::KeysListed;
-use protocol::{Micros, NoHooks, NodeSet, TableId};
+use protocol::{ClusterVersion, Micros, NoHooks, NodeSet, TableId};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const IDLE_POLL: Duration = Duration::from_millis(100);
 /// The interval at which the node logs that a build waits for batches.
 const REPORT_PERIOD: Micros = Micros::from_secs(5);
 
-/// The service that builds views and unique indexes.
+/// The service that builds views and unique indexes, and runs jobs.
 pub(crate) struct Views {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) worker: Rc<Worker>,
@@ -58,6 +58,7 @@ async fn drive(views: &Views, mut builder: Builder) {
             report_at = None;
         }
         builder.set_rate(views.view.reloaded.load().cluster.stream_rate);
+        builder.set_job_rights(job_rights(&views.view));
         let statuses = views.topology.statuses();
         let cluster = views.view.cluster.load_full();
         let able = || statuses.iter().filter(|(id, status)| status.is_able && views.view.presence.counts_on(**id));
@@ -78,6 +79,15 @@ async fn drive(views: &Views, mut builder: Builder) {
             // Writes may wait for the fence of a new schema.
             None => drop(timeout(IDLE_POLL, views.schema.published.notified()).await),
         }
+    }
+}
+
+fn job_rights(view: &ClusterView) -> JobRights {
+    match &view.security.access {
+        _ if *view.cluster_version.borrow() < ClusterVersion::V7 => JobRights::None,
+        None => JobRights::Unchecked,
+        Some(access) if access.roles.is_usable() => JobRights::Of(access.roles.catalog()),
+        Some(_) => JobRights::None,
     }
 }
 

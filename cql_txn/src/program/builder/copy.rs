@@ -1,20 +1,17 @@
 //! Copies the rows of a base table into one view, a batch at a time: a read finds the keys, and a write fills them.
 
+use super::listing::Listing;
 use super::{BuildTask, TaskResult};
 use crate::program::fetch::{Fetch, Footprint, PIECE_BYTES, Rows};
 use crate::program::guesser::{Scouted, scouted, working_set_of};
 use crate::program::run::Run;
 use crate::program::{Program, Step, ViewsAndImages, Work, damaged, decode};
 use crate::row::image::CellPosition;
-use crate::row::span_of;
 use crate::{Outcome, Rejection, decode_result, result};
 use cql_schema::{Build, Keyspace, Schema, Table};
 use cql_value::error::Error;
-use protocol::message::ListKeys;
 use protocol::{Bytes, Key, Range, SOLE_ENTRY, Size, SizeLimits, Token, invariant};
-use std::collections::VecDeque;
 
-const LISTED_KEYS: u32 = 4096;
 /// The rows of the first batch and of the largest. Writes to its partitions wait while it executes.
 const FIRST_ROWS: Size = Size::new("first batch of a build", 16, 1);
 const ROWS_MAX: Size = Size::new("batch of a build", 256, 1);
@@ -41,10 +38,7 @@ enum Phase {
 pub(super) struct Copy {
     /// The token after which this node has begun.
     start: Option<Token>,
-    listed_through: Option<Key>,
-    has_listed_all: bool,
-    /// The listed partitions in order, each with the name from which its rows are not copied yet.
-    pending: VecDeque<(Key, Bytes)>,
+    listing: Listing,
     phase: Phase,
     batch_rows: usize,
     /// The size of the rows of the last batch.
@@ -59,12 +53,9 @@ pub(super) struct Copy {
 impl Copy {
     pub(super) fn after(build: &Build) -> Self {
         let (start, rows) = if let Build::Copying { through, rows } = *build { (through, rows) } else { (None, 0) };
-        let pending = VecDeque::new();
         Self {
             start,
-            listed_through: None,
-            has_listed_all: false,
-            pending,
+            listing: Listing::default(),
             phase: Phase::Idle,
             batch_rows: FIRST_ROWS.get(),
             batch_bytes: 0,
@@ -87,7 +78,7 @@ impl Copy {
 
     fn through(&self) -> Option<Token> {
         // Several partitions may have one token.
-        let next = self.pending.front().map(|(key, _)| key).or(self.listed_through.as_ref());
+        let next = self.listing.pending.front().map(|(key, _)| key).or(self.listing.listed_through.as_ref());
         let through = next.and_then(|key| key.routing.token.0.checked_sub(1)).map(Token);
         through.max(self.start)
     }
@@ -105,7 +96,7 @@ impl Copy {
             Phase::Scouted(scouted) => {
                 let working_set = working_set_of(scouted, false)?;
                 let mut batch = Vec::new();
-                for ((key, fetches, _), (_, start)) in scouted.iter().zip(&self.pending) {
+                for ((key, fetches, _), (_, start)) in scouted.iter().zip(&self.listing.pending) {
                     let last = fetches.first().and_then(|fetch| working_set.detail(key, fetch));
                     // The write covers exactly the range that the read has seen.
                     let end = last.map(|last| [&last[..], &[0]].concat().into());
@@ -132,21 +123,15 @@ impl Copy {
                 }
                 BuildTask::Transact(program.bind(&run.working_set.into_footprint(), false))
             }
-            _ if self.pending.is_empty() && self.has_listed_all => return Ok(Progress::Reached(Build::Done)),
-            _ if self.pending.is_empty() => {
+            _ if self.listing.is_complete() => return Ok(Progress::Reached(Build::Done)),
+            _ if self.listing.pending.is_empty() => {
                 let range = Range { group: keyspace.group_of(base), start: self.start, end: Token(i64::MAX) };
-                BuildTask::List(ListKeys {
-                    range,
-                    table: base.id,
-                    after: self.listed_through.clone(),
-                    most: LISTED_KEYS,
-                    index: None,
-                })
+                self.listing.task(range, base.id)
             }
             _ => {
                 // A partition with clustering columns is known to end only if it has fewer rows than the limit.
                 let least = if base.clustering().is_empty() { 1 } else { 4 };
-                let count = self.batch_rows.div_ceil(least).min(self.pending.len());
+                let count = self.batch_rows.div_ceil(least).min(self.listing.pending.len());
                 let limit = (self.batch_rows / count) as u32;
                 let followed = views_and_images.of_table(base.id).ok_or_else(damaged)?;
                 let selection = match self.piece {
@@ -157,8 +142,13 @@ impl Copy {
                     Fetch::Rows(Rows { start: start.clone(), end: None, backwards: false, limit })
                         .only(selection.clone())
                 };
-                let footprint =
-                    self.pending.iter().take(count).map(|(key, start)| (key.clone(), [fetch(start)].into())).collect();
+                let footprint = self
+                    .listing
+                    .pending
+                    .iter()
+                    .take(count)
+                    .map(|(key, start)| (key.clone(), [fetch(start)].into()))
+                    .collect();
                 let read = Program::default().scout(&footprint);
                 self.phase = Phase::Scouting(footprint);
                 BuildTask::Transact(read)
@@ -181,11 +171,7 @@ impl Copy {
     /// Returns the bytes that the task has copied, or `None` if it has failed.
     pub(super) fn on_result(&mut self, result: TaskResult) -> Option<usize> {
         match (std::mem::replace(&mut self.phase, Phase::Idle), result) {
-            (_, TaskResult::Listed(listed)) => {
-                self.has_listed_all = listed.is_all;
-                self.listed_through = listed.keys.last().cloned().or(self.listed_through.take());
-                self.pending.extend(listed.keys.into_iter().map(|key| (key, span_of(&[], None).start)));
-            }
+            (_, TaskResult::Listed(listed)) => self.listing.on_listed(listed),
             (Phase::Scouting(footprint), TaskResult::Executed(result)) => {
                 self.batch_bytes = result.bytes.len();
                 match scouted(footprint, &result) {
@@ -209,13 +195,13 @@ impl Copy {
     }
 
     fn on_filled(&mut self, ends: Vec<Option<Bytes>>, value: &[u8]) -> Option<usize> {
-        invariant!(ends.len() <= self.pending.len(), "a batch has the first pending partitions");
+        invariant!(ends.len() <= self.listing.pending.len(), "a batch has the first pending partitions");
         if let Some((name, start)) = &mut self.piece {
             self.batch_bytes = PIECE_BYTES;
             if let Some(next) = decode::<Option<CellPosition>>(value)? {
                 *start = next;
                 // The writers have added the rows that were inserted before this one in the meantime.
-                self.pending[0].1 = name.clone();
+                self.listing.pending[0].1 = name.clone();
                 return Some(self.batch_bytes);
             }
             self.piece = None;
@@ -223,9 +209,9 @@ impl Copy {
         } else {
             self.rows += u64::from_be_bytes(value.try_into().ok()?);
         }
-        let batch = self.pending.drain(..ends.len()).zip(ends);
+        let batch = self.listing.pending.drain(..ends.len()).zip(ends);
         for unfinished in Vec::from_iter(batch.filter_map(|((key, _), end)| Some((key, end?)))).into_iter().rev() {
-            self.pending.push_front(unfinished);
+            self.listing.pending.push_front(unfinished);
         }
         if self.batch_bytes > BATCH_BYTES {
             self.batch_rows = self.batch_rows.div_ceil(2);

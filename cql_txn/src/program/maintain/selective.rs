@@ -9,7 +9,7 @@ use crate::program::cells::Patch;
 use crate::program::fetch::{Fetch, Piece};
 use crate::program::view_row::{BaseRow, ViewRow};
 use crate::program::views_and_images::{Base, View};
-use crate::program::{damaged, decode};
+use crate::program::{damaged, decode, unique};
 use crate::row::image::{COPIED, CellPosition, RowChange};
 use crate::row::{self, CellWrite, Depth, RowWrite, Selection};
 use crate::semantics::size::Failure;
@@ -90,7 +90,7 @@ impl<'m> Maintenance<'m> {
     }
 
     fn follow_row(&mut self, base: &'m Base, row: &Written<'_>) -> Result<(), Failure> {
-        if !base.views.iter().all(View::needs_value) {
+        if !base.views.iter().all(View::needs_value) || base.has_lasting_values() {
             self.working_set.need_outlines(row.key, &row.name);
         }
         let Some(unread) = self.unread_columns(base, row)? else { return Ok(()) };
@@ -102,6 +102,15 @@ impl<'m> Maintenance<'m> {
         let after =
             BaseRow::of(base, row.key, self.working_set.cells(row.key, &row.name, &selection, row.is_fetched)?, true)?;
         for view in &base.views {
+            // A row that already outlives its value must stay writable, or nothing could mend it.
+            let outlives_value = |row: Option<&BaseRow<'_>>| row.is_some_and(|row| row.outlives_value_in(view));
+            if view.extension.has_lasting_values
+                && row.is_fetched
+                && outlives_value(after.as_ref())
+                && !outlives_value(before)
+            {
+                return Err(unique::expires_early(view).into());
+            }
             if view.extension.filters.iter().any(|filter| unread.contains(&filter.id)) {
                 // The row may not have passed the filter. Removing it all the same removes no other row.
                 let old = before.and_then(|row| row.unfiltered_in(view));

@@ -52,7 +52,7 @@ impl<'a> ColumnCells<'a> {
         if ty.is_open() {
             ty.put_exact_json(out, Some(&ty.join(self.content()?.map(|(path, key, value, _)| (path, key, value)))));
         } else {
-            ty.put_exact_json(out, self.whole?.value);
+            ty.put_exact_json(out, self.whole?.value.map(|value| ty.widened(value)).as_deref());
         }
         Some(())
     }
@@ -205,7 +205,7 @@ pub(super) fn put(
         if !ty.is_open() {
             let whole = cells.whole?;
             put_name(out, name);
-            ty.put_exact_json(out, whole.value);
+            ty.put_exact_json(out, whole.value.map(|value| ty.widened(value)).as_deref());
             members.add_times(name, whole.value.map(|_| whole).into_iter(), usual);
             continue;
         }

@@ -9,7 +9,7 @@ use super::elements::Elements;
 use super::stored::{RowId, Stored};
 use crate::semantics::edits::ListEnds;
 
-use super::{Building, invalid};
+use super::{Building, NewValue, invalid};
 use crate::overflow::Overflow;
 use crate::plan::{Assigned, ColumnRef, Header, Op, Part, PlanColumn, PlanWrite, ROW_WRITE_TIME, WriteKind};
 use crate::row::CellWrite;
@@ -60,6 +60,11 @@ impl<'p> Building<'p> {
             }
             for assigned in &write.assignments {
                 let row = if self.column(write.key, assigned.column).is_static { (write.key, &[][..]) } else { row };
+                let own = self.slots.expiries.iter().find(|(id, _)| *id == self.column(write.key, assigned.column).id);
+                let stamp = own.map_or(stamp, |(_, end)| Stamp {
+                    expiry: Some(stamp.expiry.map_or(*end, |all| all.min(*end))),
+                    ..stamp
+                });
                 cells.entry((row, assigned.column)).or_default().push(Operation { write: index, stamp, assigned });
             }
         }
@@ -139,7 +144,10 @@ impl<'p> Building<'p> {
         let old = stored.cells(row, target.index).next().map(|cell| Candidate::stored(&cell, cell.value));
         let mut winner = None;
         for operation in &target.operations {
-            let value = self.assigned(row.0, row.1, table, operation.assigned)?;
+            let value = match operation.assigned.op {
+                Op::Ensure => self.ensured(target, operation)?,
+                _ => self.assigned(row.0, row.1, table, operation.assigned)?,
+            };
             if let Some(value) = &value {
                 self.checker.assigned(row.0, operation.assigned, value.as_deref())?;
             }
@@ -148,6 +156,32 @@ impl<'p> Building<'p> {
                 winner.max(new.filter(|new| new.beats(operation.stamp.rival(new, old.as_ref()), stored.deleted(row))));
         }
         Ok(winner.filter(|winner| Some(winner.time) > deleted.own).map(|winner| winner.into_cell(column.id, None)))
+    }
+
+    /// The value that an [`Op::Ensure`] writes; `None` if it writes nothing.
+    #[cold]
+    fn ensured(&self, target: &Target<'p>, operation: &Operation<'p>) -> Result<Option<NewValue<'p>>, Error> {
+        let Operation { write, assigned, .. } = *operation;
+        let is_assigned = target.operations.iter().any(|other| other.assigned.op != Op::Ensure);
+        let Some(read) = assigned.read.filter(|_| !is_assigned) else { return Ok(None) };
+        let lack = self.checker.lack_of(target.row.0, target.column);
+        let is_due = if self.row_remains(read, target.deleted) {
+            lack.is_some() && self.slots.is_null(&ColumnRef { read, column: Some(target.index), part: Part::Whole })
+        } else {
+            let write = &self.plan.steps.writes[write];
+            let adds_value = |other: &Assigned<'p>| {
+                let is_static = self.column(write.key, other.column).is_static;
+                matches!(other.op, Op::Set | Op::Add | Op::Prepend | Op::Put)
+                    && is_static == target.column.is_static
+                    && self.operand(other).is_some()
+            };
+            write.kind == WriteKind::Insert || write.assignments.iter().any(adds_value)
+        };
+        match (self.operand(assigned), lack) {
+            _ if !is_due => Ok(None),
+            (None, Some(error)) => Err(error),
+            (default, _) => Ok(default.map(Some)),
+        }
     }
 
     /// The outcome of the operations on a counter. All increments add up, from zero if it has no value. A deletion in

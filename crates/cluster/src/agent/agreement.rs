@@ -58,7 +58,7 @@ impl Agreement {
     /// The `saved` drops may be those of an earlier or a later version than the stored `schema`.
     pub(super) fn new(schema: &Schema, saved: &PendingDrops) -> Self {
         let dropped = schema.dropped_tables();
-        let mut drops = PendingDrops { unused_ids: unused_ids(&dropped), pending: VecDeque::new() };
+        let mut drops = PendingDrops { unused_ids: unused_ids(&dropped, schema), pending: VecDeque::new() };
         if saved.unused_ids < drops.unused_ids {
             let keyspaces = all_keyspaces(&Schema::new(schema.largest_group), schema);
             drops.pending.push_back(PendingDrop { after: 0, version: schema.version, keyspaces });
@@ -88,7 +88,7 @@ impl Agreement {
     pub(super) fn on_schema(&mut self, old: &Schema, new: &Schema) {
         let first_new = self.dropped.assigned.end;
         let groups = new.update_dropped(old, &mut self.dropped);
-        self.drops.unused_ids = unused_ids(&self.dropped);
+        self.drops.unused_ids = unused_ids(&self.dropped, new);
         // The first test is quick, but also holds for the id of a new index.
         let is_gone = |id: u32| self.dropped.contains(TableId(id)) && new.has_dropped(TableId(id));
         let has_unseen = (first_new..self.dropped.assigned.end).any(is_gone);
@@ -157,8 +157,9 @@ impl PendingDrop {
     }
 }
 
-fn unused_ids(dropped: &DroppedTables) -> u64 {
-    dropped.assigned.len().saturating_sub(dropped.live.len()) as u64
+/// It rises with every drop and never falls, because it still counts the ids that UNDROP has returned.
+fn unused_ids(dropped: &DroppedTables, schema: &Schema) -> u64 {
+    dropped.assigned.len().saturating_sub(dropped.live.len()) as u64 + schema.retention.returned
 }
 
 /// The names and groups of all keyspaces that have existed from `old` to `new`, if the two schemas show them.

@@ -1,6 +1,6 @@
 //! Execution of ALTER TABLE, TRUNCATE, CREATE TYPE and DROP TYPE. The error texts are part of the DDL format.
 
-use super::{Change, ChangeKind, Ddl, DropStep, apply_ddl, exists, invalid};
+use super::{Change, ChangeKind, ColumnChange, ColumnRules, Ddl, DropStep, apply_ddl, exists, invalid};
 use crate::{Column, ColumnKind, ModeChange, Schema, Table, TransactionalMode};
 use cql_value::error::Error;
 use cql_value::{Type, UserType};
@@ -50,6 +50,9 @@ pub enum TableChange {
         columns: Vec<Column>,
         /// For each column, the text of its constraints, which may be empty.
         checks: Vec<String>,
+        /// Since version 7.
+        #[serde(default, skip_serializing_if = "ColumnRules::is_unused")]
+        rules: ColumnRules,
     },
     /// `ALTER column CHECK` and `DROP CHECK`, since version 3.
     Check {
@@ -61,6 +64,9 @@ pub enum TableChange {
         ty: Option<Type>,
         /// The text of the constraints, which may be empty.
         text: String,
+        /// Whether a job checks the stored rows. Since version 7.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        checks_rows: bool,
     },
     /// `WITH transactional_mode = 'full'`, since version 3. It begins the change of a quorum table.
     BeginModeChange {
@@ -91,6 +97,13 @@ pub enum TableChange {
         names: Vec<String>,
         /// The time to record.
         micros: i64,
+    },
+    /// A change of one column that keeps its values. Since version 7.
+    Column {
+        /// The column as the coordinator has found it.
+        column: Column,
+        /// What happens to it.
+        change: ColumnChange,
     },
 }
 
@@ -200,25 +213,27 @@ impl Table {
             TableChange::RenameIfExists(names) => names
                 .iter()
                 .try_for_each(|(from, to)| if self.column(from).is_some() { self.rename(from, to) } else { Ok(()) }),
-            TableChange::AddChecked { if_not_exists, columns, checks } => {
-                for (column, text) in columns.iter().zip(checks) {
+            TableChange::AddChecked { if_not_exists, columns, checks, rules } => {
+                for (position, (column, text)) in columns.iter().zip(checks).enumerate() {
                     let id = self.next_column;
                     self.add(column, *if_not_exists)?;
                     if self.next_column > id {
-                        self.set_checks(id, text);
+                        let default = rules.defaults.get(position).map_or("", String::as_str);
+                        self.constrain_new(id, text, default, rules, version);
                     }
                 }
                 Ok(())
             }
             TableChange::Check { if_exists: true, column, .. } if self.column(column).is_none() => Ok(()),
-            TableChange::Check { column, ty, text, .. } => {
+            TableChange::Check { column, ty, text, checks_rows, .. } => {
                 let column = &self.columns[self.index_of(column)?];
                 if Some(&column.ty) != ty.as_ref() {
                     return Err(invalid(format!("column {} was changed by a concurrent statement", column.name)));
                 }
-                self.set_checks(column.id, text);
+                self.constrain(column.id, text, *checks_rows, version);
                 Ok(())
             }
+            TableChange::Column { column, change } => self.change_column(column, change),
             TableChange::With { mode, options } => {
                 // A stored statement that sets the mode at once must not cut a change short.
                 let mode = mode.filter(|_| self.mode_change().is_none());
@@ -250,8 +265,7 @@ impl Table {
         self.next_column =
             id.checked_add(1).ok_or_else(|| invalid("the table has used all column numbers".to_owned()))?;
         self.columns.push(Column { id, ..column.clone() });
-        let keys = self.partition_key().len() + self.clustering().len();
-        self.columns[keys..].sort_by(|left, right| (left.kind, &left.name).cmp(&(right.kind, &right.name)));
+        self.sort_columns();
         Ok(())
     }
 
@@ -268,6 +282,8 @@ impl Table {
         }
         let column = self.columns.remove(index);
         self.set_checks(column.id, "");
+        self.set_default(column.id, "");
+        self.take_check_job(column.id);
         self.set_column_comment(column.id, None);
         Ok(())
     }

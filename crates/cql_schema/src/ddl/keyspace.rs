@@ -1,8 +1,9 @@
-//! Gives a new keyspace its replication group, and executes ALTER KEYSPACE.
+//! Executes the statements on keyspaces, and gives a new one its replication group.
 
-use super::{Change, ChangeKind, Ddl, invalid};
-use crate::{Electorate, Layout, Replication, Schema};
+use super::{Change, ChangeKind, Ddl, KEYSPACES_MAX, exists, invalid};
+use crate::{Electorate, Keyspace, Layout, Replication, Schema};
 use cql_value::error::{At, Error};
+use imbl::OrdMap;
 use protocol::GROUP_MAX;
 use std::collections::BTreeSet;
 
@@ -71,9 +72,9 @@ impl Schema {
             return check_factor(name, given.factor, self.largest_group).map(|()| given.clone());
         };
         check_factor(name, given.factor, GROUP_MAX as u8)?;
-        let all = || self.keyspaces.values().map(|keyspace| &keyspace.replication);
-        let used: BTreeSet<u8> = all().map(Replication::group).collect();
-        let alike = all().rfind(|other| other.options == given.options && other.electorate() == electorate);
+        let mut all = self.keyspaces.values().map(|keyspace| &keyspace.replication);
+        let used: BTreeSet<u8> = self.placed_keyspaces().map(|keyspace| keyspace.replication.group()).collect();
+        let alike = all.rfind(|other| other.options == given.options && other.electorate() == electorate);
         // Groups are taken in rotation, so that the shards of a dropped keyspace are gone before its group is reused.
         let groups = FIRST_GROUP..=u8::MAX;
         let mut rotation = groups.clone().cycle().skip(self.next_keyspace as usize % groups.len()).take(groups.len());
@@ -81,6 +82,43 @@ impl Schema {
         let group = shared.or_else(|| rotation.find(|group| !used.contains(group)));
         let full = || invalid("too many keyspaces differ in their replication; use that of an existing one".to_owned());
         Ok(Replication { layout: Some(Layout { group: group.ok_or_else(full)?, electorate }), ..given.clone() })
+    }
+
+    pub(super) fn create_keyspace(
+        &mut self,
+        name: &str,
+        if_not_exists: bool,
+        replication: &Replication,
+        durable_writes: bool,
+    ) -> Result<Change, Error> {
+        if self.keyspaces.contains_key(name) {
+            let nothing = Change::of(ChangeKind::Nothing, name, "");
+            return if if_not_exists { Ok(nothing) } else { Err(exists(name, "")) };
+        }
+        let replication = self.placed(name, replication)?;
+        if self.keyspaces.len() >= KEYSPACES_MAX {
+            return Err(invalid(format!("there are {KEYSPACES_MAX} keyspaces already; drop one first")));
+        }
+        let keyspace = Keyspace {
+            id: self.next_keyspace,
+            name: name.to_owned(),
+            replication,
+            durable_writes,
+            tables: OrdMap::new(),
+            types: OrdMap::new(),
+            comments: OrdMap::new(),
+        };
+        self.next_keyspace += 1;
+        self.keyspaces.insert(name.to_owned(), keyspace);
+        Ok(Change::of(ChangeKind::Created, name, ""))
+    }
+
+    pub(super) fn drop_keyspace(&mut self, name: &str, if_exists: bool) -> Result<Change, Error> {
+        match self.keyspaces.remove(name) {
+            Some(_) => Ok(Change::of(ChangeKind::Dropped, name, "")),
+            None if if_exists => Ok(Change::of(ChangeKind::Nothing, name, "")),
+            None => Err(invalid(format!("keyspace {name} does not exist"))),
+        }
     }
 
     pub(super) fn alter_keyspace(&mut self, ddl: &Ddl) -> Result<Change, Error> {

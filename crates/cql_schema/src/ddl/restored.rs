@@ -42,8 +42,6 @@ impl Schema {
     }
 }
 
-impl Schema {}
-
 impl Keyspace {
     /// Begins the build of the view in the table `name` again. The table must have no rows.
     pub fn restart_build(&mut self, name: &str) {
@@ -75,7 +73,7 @@ impl Keyspace {
             only.tables.insert(table.name.clone(), table);
         }
         let mut base = Table { name: name.to_owned(), ..base.clone() };
-        base.set_view_names((!names.is_empty()).then_some(names));
+        base.set_view_names((!names.is_empty() || base.is_being_checked()).then_some(names));
         only.tables.insert(name.to_owned(), base);
         only
     }

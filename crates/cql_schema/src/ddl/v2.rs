@@ -14,6 +14,13 @@ use cql_value::{Type, UserType};
 pub fn apply_ddl(schema: &Schema, ddl: &Ddl) -> Result<(Schema, Change), Error> {
     let unchanged = |keyspace: &str| Ok((schema.clone(), Change::of(ChangeKind::Nothing, keyspace, "")));
     match ddl {
+        Ddl::Retaining(removal, at) => {
+            let (mut next, change) = apply_ddl(schema, removal)?;
+            if change.kind != ChangeKind::Nothing {
+                next.retain(schema, removal, *at);
+            }
+            return Ok((next, change));
+        }
         Ddl::AlterTable { keyspace, if_exists: true, .. }
         | Ddl::DropType { keyspace, if_exists: true, .. }
         | Ddl::AlterType { keyspace, if_exists: true, .. }

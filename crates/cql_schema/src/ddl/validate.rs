@@ -15,6 +15,9 @@ const RESERVED_KEYSPACES: [&str; 3] = ["accord", "system_distributed", "system_v
 
 impl Ddl {
     pub(super) fn validate(&self, schema: &Schema) -> Result<(), Error> {
+        if let Self::Retaining(removal, _) = self {
+            return removal.validate(schema);
+        }
         self.validate_storage(schema)?;
         self.validate_v2(schema)
     }
@@ -23,6 +26,7 @@ impl Ddl {
     fn target<'s>(&self, schema: &'s Schema) -> Option<(&'s Keyspace, &'s Table)> {
         match self {
             Self::AlterTable { keyspace, name, .. }
+            | Self::RenameTable { keyspace, name, .. }
             | Self::Truncate { keyspace, name }
             | Self::CreateIndex { keyspace, table: name, .. }
             | Self::Comment { keyspace, subject: Commented::Column(name, _), .. }
@@ -51,11 +55,25 @@ impl Ddl {
             }
             Self::CreateTable { keyspace, table, if_not_exists: false } => schema.table(keyspace, &table.name),
             Self::View { keyspace, name, .. } => schema.table(keyspace, name),
+            Self::Undrop { keyspace, table: Some(table), to } => schema.table(keyspace, to.as_ref().unwrap_or(table)),
+            Self::RenameTable { keyspace, name, to, .. } => {
+                [name, to].into_iter().filter_map(|name| schema.table(keyspace, name)).find(is_hardened)
+            }
             _ => self.target(schema).map(|(_, table)| table),
         };
         if let Some(table) = hardened.filter(is_hardened) {
             let message = format!("table {} is hardened; only `accordd hardened ddl` can change it", table.name);
             return Err(Error::new(Class::Unauthorized, At::NOWHERE, message));
+        }
+        let table =
+            if let Self::CreateTable { table, .. } = self { Some(table) } else { self.target(schema).map(|of| of.1) };
+        if let Some((feature, table)) = self.transactional_feature().zip(table)
+            && table.storage() != Storage::Accord
+        {
+            return Err(invalid(format!(
+                "{feature} needs transactional_mode = 'full', which table {} lacks",
+                table.name
+            )));
         }
         if let Some((_, table)) = self.target(schema).filter(|(_, table)| table.mode_change().is_some())
             && self.new_mode() == Some(TransactionalMode::Off)
@@ -88,6 +106,9 @@ impl Ddl {
         if matches!(self, Self::Comment { subject, .. } if !matches!(subject, Commented::Column(..))) {
             return Err(invalid("the policy holds comments only on hardened tables and their columns".to_owned()));
         }
+        if let Some(feature) = self.v7_feature() {
+            return Err(invalid(format!("{feature} is not supported for hardened tables")));
+        }
         if self.has_checks() {
             return Err(invalid(
                 "a hardened table cannot have constraints, because only clients could enforce them".to_owned(),
@@ -113,7 +134,7 @@ impl Ddl {
     /// starting after an upgrade.
     fn validate_v2(&self, schema: &Schema) -> Result<(), Error> {
         match self {
-            Self::CreateKeyspace { name, .. }
+            Self::CreateKeyspace { name, .. } | Self::Undrop { table: None, to: Some(name), .. }
                 if RESERVED_KEYSPACES.contains(&name.as_str()) && !schema.keyspaces.contains_key(name) =>
             {
                 let message = format!("keyspace name {name} is reserved for system tables; choose another name");

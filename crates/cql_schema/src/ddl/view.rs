@@ -134,9 +134,11 @@ impl Schema {
                 return self.create_view(keyspace, base, view.clone(), *if_not_exists, *may_rename);
             }
             ViewChange::Release
-                if self.table(keyspace, name).is_some_and(|base| base.is_followed() && !base.has_views_or_images()) =>
+                if self.table(keyspace, name).is_some_and(|base| base.is_followed() && !base.enforces_generation()) =>
             {
-                self.keyspaces[keyspace].tables[name].set_view_names(None);
+                let base = &mut self.keyspaces[keyspace].tables[name];
+                base.set_view_names(None);
+                base.options.remove(crate::job::CHECKED_SINCE);
                 return Ok(Change::of(ChangeKind::Updated, keyspace, name));
             }
             ViewChange::Confirm(id, fence)

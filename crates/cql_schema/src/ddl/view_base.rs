@@ -1,6 +1,6 @@
 //! What the statements on a table mean for its views and unique indexes. The error texts are part of the DDL format.
 
-use super::{Ddl, TableChange, invalid};
+use super::{ColumnChange, Ddl, TableChange, TypeChange, invalid};
 use crate::view::{TIE_BREAKER, WHERE};
 use crate::{Build, Column, ColumnKind, Commented, Fence, Schema, Table, View, ViewKind};
 use cql_syntax::ast::{Relation, RelationTest};
@@ -13,6 +13,7 @@ impl Schema {
     pub(super) fn check_views(&self, ddl: &Ddl) -> Result<(), Error> {
         let (keyspace, name, advice) = match ddl {
             Ddl::AlterTable { keyspace, name, .. } => (keyspace, name, "use ALTER MATERIALIZED VIEW"),
+            Ddl::RenameTable { keyspace, name, .. } => (keyspace, name, "create it again under the new name"),
             Ddl::DropTable { keyspace, name, .. } => (keyspace, name, "use DROP MATERIALIZED VIEW"),
             Ddl::Truncate { keyspace, name } => (keyspace, name, "truncate its base table"),
             Ddl::CreateIndex { keyspace, table, .. } => (keyspace, table, "it cannot have an index"),
@@ -30,7 +31,10 @@ impl Schema {
 
     /// Completes `ddl`, which has made this schema of `old`.
     pub(super) fn follow_base(&mut self, old: &Self, ddl: &Ddl) -> Result<(), Error> {
-        if let Ddl::AlterType { keyspace, .. } = ddl {
+        if let Ddl::AlterType { keyspace, change, .. } = ddl {
+            if let TypeChange::Rename { .. } = change {
+                self.check_defaults(old, keyspace)?;
+            }
             return self.check_key_types(old, keyspace);
         }
         let (Ddl::AlterTable { keyspace, name, .. }
@@ -74,6 +78,12 @@ impl Schema {
                     )));
                 }
             }
+            if let Ddl::AlterTable { change: TableChange::Column { column, change: ColumnChange::Widen(ty) }, .. } = ddl
+                && column.ty != *ty
+                && (view.compares(column)? || is_in_key(table, view, column))
+            {
+                return Err(type_is_used(keyspace, view, column));
+            }
             if table.has_tie_breaker() && after.next_column > TIE_BREAKER {
                 return Err(invalid("the table has used all column numbers".to_owned()));
             }
@@ -100,6 +110,20 @@ impl Schema {
         Ok(())
     }
 
+    /// A default is stored as text, which may name the old fields.
+    fn check_defaults(&self, old: &Self, keyspace: &str) -> Result<(), Error> {
+        for (before, after) in old.keyspaces[keyspace].tables.values().zip(self.keyspaces[keyspace].tables.values()) {
+            let mut changed = before.columns.iter().zip(&after.columns).filter(|(was, now)| was.ty != now.ty);
+            if let Some((column, _)) = changed.find(|(column, _)| before.default_text(column).is_some()) {
+                return Err(invalid(format!(
+                    "a field cannot be renamed; drop the DEFAULT of column {keyspace}.{}.{} first",
+                    before.name, column.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// A new field would change the keys of a unique index, and a view's WHERE may name the old fields.
     fn check_key_types(&self, old: &Self, keyspace: &str) -> Result<(), Error> {
         let of = &old.keyspaces[keyspace];
@@ -109,16 +133,20 @@ impl Schema {
             };
             for (column, _) in before.columns.iter().zip(&after.columns).filter(|(was, now)| was.ty != now.ty) {
                 if view.compares(column)? {
-                    return Err(invalid(format!(
-                        "the type of column {} cannot change; drop {} first",
-                        column.name,
-                        view.title(keyspace)
-                    )));
+                    return Err(type_is_used(keyspace, view, column));
                 }
             }
         }
         Ok(())
     }
+}
+
+fn type_is_used(keyspace: &str, view: View<'_>, column: &Column) -> Error {
+    invalid(format!("the type of column {} cannot change; drop {} first", column.name, view.title(keyspace)))
+}
+
+fn is_in_key(table: &Table, view: View<'_>, column: &Column) -> bool {
+    !view.is_unique() && table.columns.iter().any(|own| own.id == column.id && own.kind < ColumnKind::Static)
 }
 
 /// Whether the definition of the view in `table` has this column of its base.
@@ -140,6 +168,9 @@ fn follow_columns(view: &mut Table, before: &Table, after: &Table, has_all_colum
     for column in &after.columns {
         if let Some(own) = view.columns.iter_mut().find(|own| own.id == column.id) {
             own.name.clone_from(&column.name);
+            if own.ty.widens_to(&column.ty) {
+                own.ty = column.ty.clone();
+            }
         } else if has_all_columns && column.id >= before.next_column && column.kind == ColumnKind::Regular {
             view.columns.push(column.clone());
             view.next_column = view.next_column.max(after.next_column);

@@ -40,6 +40,7 @@ pub(super) fn table(copy: &CopyTable, schema: &Schema, current: Option<&str>) ->
         }
         table.columns.push(Column { id, ty, ..column.clone() });
         table.set_checks(id, &source.check_text(column).unwrap_or_default());
+        table.set_default(id, source.default_text(column).unwrap_or_default());
         table.set_column_comment(id, source.column_comment(column).filter(|_| copy.with_comments));
         for index in source.indexes.iter().filter(|index| copy.with_indexes && index.column == column.id) {
             let is_generated = index.name.starts_with(&Index::default_name(&source.name, &column.name));

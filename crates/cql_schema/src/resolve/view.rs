@@ -2,6 +2,7 @@
 
 use super::{TABLE_NAME_MAX, check_columns, check_name, clustering_order, keyspace_of, table_options};
 use crate::ddl::{Ddl, ViewChange};
+use crate::unique::{ALLOWS_EXPIRY, EXPIRY_OPTION};
 use crate::view::{ALL_COLUMNS, BASE, UNIQUE, UNIQUE_COLUMNS, VERSION_5, WHERE, index_table_name};
 use crate::{Build, Column, ColumnKind, Index, Schema, Setting, Storage, Table, TransactionalMode, feed, options};
 use cql_syntax::ast::{
@@ -228,14 +229,15 @@ fn check_key_restricted(key: &[Column], relations: &[Relation], at: At) -> Resul
 fn analyzer_of(create: &CreateUniqueIndex) -> Result<Analyzer, Error> {
     let at = create.table.name.at;
     for (name, value) in &create.options {
-        if !Analyzer::is_option(name) || !matches!(&*value.to_ascii_lowercase(), "true" | "false") {
-            let message =
-                "a unique index takes only the options case_sensitive, normalize and ascii, each 'true' or 'false'";
+        let is_known = Analyzer::is_option(name) || name == EXPIRY_OPTION;
+        if !is_known || !matches!(&*value.to_ascii_lowercase(), "true" | "false") {
+            let message = "a unique index takes only the options case_sensitive, normalize, ascii and allow_expiry, \
+                           each 'true' or 'false'";
             return Err(Error::invalid(at, message));
         }
     }
-    if create.columns.len() > 1 && !create.options.is_empty() {
-        let message = "a unique index on several columns takes no OPTIONS; write lower(column) to ignore case";
+    if create.columns.len() > 1 && create.options.iter().any(|(name, _)| name != EXPIRY_OPTION) {
+        let message = "a unique index on several columns takes no OPTIONS for text; write lower(column) to ignore case";
         return Err(Error::invalid(at, message));
     }
     Ok(Analyzer::of(&create.options.iter().cloned().collect()))
@@ -278,6 +280,9 @@ fn index_definition(create: &CreateUniqueIndex, base: &Table) -> Result<BTreeMap
     }
     if options.len() > 1 {
         options.insert(VERSION_5.to_owned(), String::new());
+    }
+    if create.options.iter().any(|(name, value)| name == EXPIRY_OPTION && value.eq_ignore_ascii_case("true")) {
+        options.insert(ALLOWS_EXPIRY.to_owned(), String::new());
     }
     Ok(options)
 }

@@ -56,17 +56,20 @@ impl PendingAgreement {
 
     fn succeed(mut self) {
         let Some(change) = self.change else { return self.reply.send(put_void) };
-        // TRUNCATE runs as DDL, but clients expect a Void result.
-        if matches!(self.reply.statement.ddl(), Some(Ddl::Truncate { .. })) {
+        // TRUNCATE and PURGE run as DDL, but change nothing that a driver knows of.
+        if matches!(self.reply.statement.ddl(), Some(Ddl::Truncate { .. } | Ddl::Purge(_))) {
             return self.reply.send(put_void);
         }
         self.reply.send(|body| put_schema_change(body, &change));
     }
 
-    /// The replication group of the transactional table whose options or constraint the statement has changed.
+    /// The replication group of the transactional table whose options or column the statement has changed.
     fn group_with_new_settings(&self) -> Option<u8> {
         let Some(Ddl::AlterTable {
-            keyspace, name, change: TableChange::With { .. } | TableChange::Check { .. }, ..
+            keyspace,
+            name,
+            change: TableChange::With { .. } | TableChange::Check { .. } | TableChange::Column { .. },
+            ..
         }) = self.reply.statement.ddl()
         else {
             return None;

@@ -77,6 +77,10 @@ impl Attempt<'_> {
         let allows_missing = self.server.config().allows_missing_replicas;
         let fitted = fit_replication(prepared, schema, allows_missing, nodes)?;
         let prepared = fitted.as_ref().map_or(prepared, |fitted| &fitted.prepared);
+        let owned =
+            statement.ddl().zip(self.outbox.actor()).and_then(|(ddl, role)| ddl.owned_by((role.name.clone(), role.id)));
+        let owned = owned.map(|ddl| Box::new(prepared.with_ddl(ddl)));
+        let prepared = owned.as_deref().unwrap_or(prepared);
         let execution = Execution {
             statement,
             prepared,
@@ -195,6 +199,7 @@ impl Attempt<'_> {
         }
         let timed_drop = self.timed_drop(prepared, schema);
         let follower_change = ddl.map_or(Ok(None), |ddl| self.follower_change(ddl, schema))?;
+        let job_wait = ddl.and_then(|ddl| self.job_wait(ddl, schema));
         let mut reply = self.admit_execution(execution, bound.kind, memory_of(&bound))?;
         reply.projection = bound.projection.take();
         reply.warn_of_all(std::mem::take(&mut bound.warnings));
@@ -214,6 +219,8 @@ impl Attempt<'_> {
         let txn = NewTxn { leaves_quorum, stamp, ..reply.txn(bound) };
         if let Some(follower_change) = follower_change {
             follower_change.submit(reply, txn);
+        } else if let Some(job_wait) = job_wait {
+            job_wait.submit(reply, txn);
         } else if let Some(timed_drop) = timed_drop {
             timed_drop.submit(reply);
         } else {
@@ -255,6 +262,9 @@ impl Attempt<'_> {
             reply.warn(warning);
         }
         if let Some(warning) = statement.ddl().and_then(|ddl| ddl.replaced_check(schema)) {
+            reply.warn(warning);
+        }
+        for warning in statement.ddl().map(|ddl| ddl.undo_warnings(schema)).unwrap_or_default() {
             reply.warn(warning);
         }
         if let Some(warning) = statement.ddl().and_then(|ddl| ddl.feed_warning(schema)) {

@@ -59,6 +59,7 @@ impl Attempt<'_> {
                 reply.send_rows(&select.pick(&wanted, &self.statistics_rows(select, record))?);
             }
             Source::LargestPartitions => self.read_largest_partitions(reply, wanted)?,
+            Source::Jobs => self.read_jobs(reply, wanted)?,
             Source::ViewBuilds => self.read_view_builds(reply, wanted)?,
             Source::Settings => {
                 let read = VirtualRead::new(self.server.admit(&self.outbox)?, reply, wanted);

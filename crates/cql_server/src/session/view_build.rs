@@ -15,7 +15,8 @@ use crate::server::Server;
 use crate::system::{Filter, VirtualRead, view_builds};
 use cql_txn::program::{duplicates_in, read_duplicates};
 use cql_txn::roles::{Need, Permission, Resource};
-use cql_txn::{Build, Change, ChangeKind, Ddl, Keyspace, Outcome, Pause, Schema, Table, TxnResult, ViewChange};
+use cql_txn::{Bound, Build, Change, ChangeKind, Ddl, Keyspace, Outcome, Pause, Schema, Table, TxnResult, ViewChange};
+use protocol::Blob;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,8 +25,8 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// Most drivers time out after ten seconds.
-const WAIT_MAX: Duration = Duration::from_secs(6);
-const POLL_PERIOD: Duration = Duration::from_millis(10);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(6);
+pub(super) const POLL_PERIOD: Duration = Duration::from_millis(10);
 const BUILD_GOES_ON: &str = "the build goes on in the background and may still fail; the view can be read once \
                              accord.view_builds shows that it is done";
 const INDEX_IS_NOT_BUILT: &str = "the unique index is not built yet, so values may still repeat; its build goes on and may \
@@ -35,7 +36,15 @@ const IMAGES_ARE_MISSING: &str =
     "writes may lack row images until enough replicas are up; repeat the statement to wait on";
 
 /// `accord.view_builds` must answer although the replicas of an index are down.
-const REASON_WAIT: Duration = Duration::from_secs(2);
+pub(super) const REASON_WAIT: Duration = Duration::from_secs(2);
+
+/// The result of `read`, unless it fails or takes too long.
+pub(super) async fn read_until(server: &Server, read: Option<Bound>, deadline: Instant) -> Option<Blob> {
+    let read = read.filter(|_| Instant::now() < deadline)?;
+    let (sender, receiver) = oneshot::channel();
+    server.backend().submit(NewTxn::of(read, false), Box::new(move |answer, _| drop(sender.send(answer))));
+    result_of(&timeout_at(deadline, receiver).await.ok()?.ok()?).cloned()
+}
 
 /// Why the build of `view` has failed, with the values that the schema leaves out. Returns `None` if it has not.
 async fn whole_reason(
@@ -50,14 +59,8 @@ async fn whole_reason(
     if !build.is_redacted() {
         return Some(why.clone());
     }
-    let (sender, receiver) = oneshot::channel();
-    if Instant::now() < deadline
-        && let Ok(read) = read_duplicates(schema, keyspace, view)
-    {
-        server.backend().submit(NewTxn::of(read, false), Box::new(move |answer, _| drop(sender.send(answer))));
-    }
-    let answer = timeout_at(deadline, receiver).await.ok().and_then(Result::ok);
-    let duplicates = answer.as_ref().and_then(result_of).and_then(duplicates_in);
+    let result = read_until(server, read_duplicates(schema, keyspace, view).ok(), deadline).await;
+    let duplicates = result.as_ref().and_then(duplicates_in);
     Some(duplicates.unwrap_or_else(|| format!("{why}, which a new build will name")))
 }
 

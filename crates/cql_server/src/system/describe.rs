@@ -51,6 +51,7 @@ struct ColumnDefinition {
     kind: ColumnKind,
     descending: bool,
     /// The text after CHECK.
+    default: Option<String>,
     check: Option<String>,
 }
 
@@ -292,7 +293,8 @@ fn unique_index_row(keyspace: &Keyspace, name: &str) -> Option<Vec<Cell>> {
     if !definition.filter.is_empty() {
         let _ = write!(statement, " WHERE {}", definition.filter);
     }
-    let options = Vec::from_iter(definition.options().iter().map(|(name, value)| format!("'{name}': '{value}'")));
+    let options = table.expiry_option().into_iter().chain(definition.options());
+    let options = Vec::from_iter(options.map(|(name, value)| format!("'{name}': '{value}'")));
     if !options.is_empty() {
         let _ = write!(statement, " WITH OPTIONS = {{{}}}", options.join(", "));
     }
@@ -385,6 +387,7 @@ fn user_definition<'a>(keyspace: &'a str, table: &'a Table) -> TableDefinition<'
         ty: column.ty.declaration(),
         kind: super::rows::kind_of(column.kind),
         descending: column.descending,
+        default: table.default_text(column).map(str::to_owned),
         check: table.check_text(column),
     };
     // The id is left out, so that the statement can create a copy of the table.
@@ -404,6 +407,7 @@ fn system_definition(table: &'static SystemTable) -> TableDefinition<'static> {
         ty: column.ty.cql_name(),
         kind: column.kind,
         descending: false,
+        default: None,
         check: None,
     };
     let options = vec![format!("comment = {}", quote_text(table.comment))];
@@ -422,10 +426,11 @@ impl TableDefinition<'_> {
 
     fn statement(&self) -> String {
         let mut out = format!("CREATE TABLE {}.{} (\n", quote_name(self.keyspace), quote_name(self.name));
-        for ColumnDefinition { name, ty, kind, check, .. } in &self.columns {
+        for ColumnDefinition { name, ty, kind, default, check, .. } in &self.columns {
             let after = if *kind == ColumnKind::Static { " static" } else { "" };
+            let default = default.as_ref().map(|value| format!(" DEFAULT {value}")).unwrap_or_default();
             let check = check.as_ref().map(|check| format!(" CHECK {check}")).unwrap_or_default();
-            let _ = writeln!(out, "    {} {ty}{after}{check},", quote_name(name));
+            let _ = writeln!(out, "    {} {ty}{after}{default}{check},", quote_name(name));
         }
         out + &self.key_and_options(")")
     }

@@ -53,6 +53,9 @@ impl Stop {
     pub(crate) fn parse(statement: &str) -> Option<Result<Self, Error>> {
         let mut scan = Scanner::of(statement);
         let (stop, usage) = if scan.word("cancel") {
+            if scan.word("job") {
+                return None;
+            }
             let stop = argument(scan, "request").and_then(|id| Self::of_request(&id));
             (stop, "CANCEL REQUEST 'id', with an id from accord.requests")
         } else if scan.word("close") {

@@ -26,9 +26,9 @@ impl SystemTable {
         matches!(
             (self.keyspace, self.name),
             ("system", "local" | "peers" | "peers_v2" | "size_estimates" | "table_estimates")
-                | (NODE_KEYSPACE, "columns")
+                | (NODE_KEYSPACE, "columns" | "dropped")
                 | ("system_schema" | VIRTUAL | TRACES, _)
-        ) || matches!(self.source, Source::Statistics(_) | Source::Requests | Source::ViewBuilds)
+        ) || matches!(self.source, Source::Statistics(_) | Source::Requests | Source::ViewBuilds | Source::Jobs)
     }
 
     /// The permission to read all rows.
@@ -60,6 +60,8 @@ pub(crate) enum Source {
     LargestPartitions,
     /// The port lists the builds of views, with the reasons that the reader may see.
     ViewBuilds,
+    /// The port lists the jobs, with the reasons that the reader may see.
+    Jobs,
     /// The port renames the settings that the node reports.
     Settings,
     /// The node asks the cluster for the outcome of one transaction.

@@ -38,6 +38,13 @@ pub(super) static TABLES: &[SystemTable] = &[
         comment: "the columns of each table, in the order in which they were declared",
         source: Source::Port(super::rows::declared_columns),
     },
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "dropped",
+        columns: super::dropped::COLUMNS,
+        comment: "the dropped or truncated tables and dropped keyspaces that UNDROP can return",
+        source: Source::Port(|view| super::dropped::rows(view.schema())),
+    },
     table("evidence", VirtualTable::Evidence, "nodes and clients that this node caught lying", EVIDENCE),
     SystemTable {
         keyspace: NODE_KEYSPACE,
@@ -47,6 +54,13 @@ pub(super) static TABLES: &[SystemTable] = &[
         source: Source::Feed,
     },
     table("health", VirtualTable::Health, "the problems that this node knows of; empty if all is well", HEALTH),
+    SystemTable {
+        keyspace: NODE_KEYSPACE,
+        name: "jobs",
+        columns: super::jobs::COLUMNS,
+        comment: "the jobs that change or check the rows of a table, with their progress",
+        source: Source::Jobs,
+    },
     table("journal", VirtualTable::Journal, "the state of this node's journal", JOURNAL),
     SystemTable {
         keyspace: NODE_KEYSPACE,

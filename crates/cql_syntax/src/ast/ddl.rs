@@ -115,6 +115,8 @@ pub struct ColumnDefinition {
     pub is_primary_key: bool,
     /// `NOT NULL` and `CHECK`
     pub constraints: Vec<Constraint>,
+    /// `DEFAULT`
+    pub default: Option<Term>,
 }
 
 /// One constraint of a column.
@@ -223,6 +225,18 @@ pub struct AlterTable {
     pub change: Alteration,
 }
 
+impl AlterTable {
+    /// Whether it has NOT VALID.
+    pub fn skips_rows(&self) -> bool {
+        matches!(
+            self.change,
+            Alteration::Add { skips_rows: true, .. }
+                | Alteration::Check { skips_rows: true, .. }
+                | Alteration::Column(_, ColumnAlteration::SetNotNull { skips_rows: true })
+        )
+    }
+}
+
 /// What ALTER TABLE changes.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Alteration {
@@ -232,6 +246,8 @@ pub enum Alteration {
         if_not_exists: bool,
         /// The columns.
         columns: Vec<ColumnDefinition>,
+        /// `NOT VALID`: the stored rows are not checked.
+        skips_rows: bool,
     },
     /// `DROP`
     Drop {
@@ -259,7 +275,31 @@ pub enum Alteration {
         column: Name,
         /// The constraints that replace all those of the column.
         constraints: Vec<Constraint>,
+        /// `NOT VALID`
+        skips_rows: bool,
     },
+    /// Another change of one column.
+    Column(Name, ColumnAlteration),
+    /// `RENAME TO name`
+    RenameTo(Name),
+}
+
+/// The changes of a column that have the syntax of PostgreSQL.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ColumnAlteration {
+    /// `RENAME COLUMN column TO name`
+    Rename(Name),
+    /// `ALTER column TYPE type`
+    Type(TypeName),
+    /// `ALTER column SET DEFAULT value`, or `DROP DEFAULT`
+    Default(Option<Term>),
+    /// `ALTER column SET NOT NULL`
+    SetNotNull {
+        /// `NOT VALID`
+        skips_rows: bool,
+    },
+    /// `ALTER column DROP NOT NULL`
+    DropNotNull,
 }
 
 /// The PRIMARY KEY clause.

@@ -1,6 +1,6 @@
 //! Terms: constants, markers and the expressions made of them and of columns.
 
-use super::{ColumnSelector, Function, Name, Operator, Part, Reference, TypeName};
+use super::{ColumnSelector, Function, Name, Operand, Operator, Part, Reference, TypeName};
 use cql_value::error::At;
 
 /// A constant, a marker or an expression.
@@ -86,6 +86,26 @@ impl Term {
         }
     }
 
+    /// Like [`Self::children`], to change them.
+    pub fn children_mut(&mut self) -> Vec<&mut Self> {
+        match &mut self.kind {
+            TermKind::List(terms) | TermKind::Set(terms) | TermKind::Tuple(terms) | TermKind::Call(_, terms) => {
+                terms.iter_mut().collect()
+            }
+            TermKind::Map(entries) => entries.iter_mut().flat_map(|(key, value)| [key, value]).collect(),
+            TermKind::Fields(fields) => fields.iter_mut().map(|(_, value)| value).collect(),
+            TermKind::Cast(_, inner)
+            | TermKind::Convert(inner, _)
+            | TermKind::Negate(inner)
+            | TermKind::Field(inner, _) => vec![inner],
+            TermKind::Arithmetic(left, _, right) | TermKind::Element(left, right) => vec![left, right],
+            TermKind::Slice(inner, low, high) => {
+                [Some(inner), low.as_mut(), high.as_mut()].into_iter().flatten().map(|term| &mut **term).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether the term names a column or a LET, or counts rows.
     pub fn reads_rows(&self) -> bool {
         matches!(self.kind, TermKind::Column(_) | TermKind::CountRows)
@@ -142,6 +162,16 @@ impl Term {
             && (others.is_empty() || function == Some(Function::Token));
         let others = others.iter().map(|term| term.as_name().cloned()).collect::<Option<_>>()?;
         fits.then_some(ColumnSelector { function, column: column.as_name()?.clone(), others, part })
+    }
+}
+
+impl From<Term> for Operand {
+    fn from(term: Term) -> Self {
+        match term.as_reference() {
+            Some(reference) => Self::Reference(reference),
+            None if term.reads_rows() => Self::Computed(term),
+            None => Self::Term(term),
+        }
     }
 }
 

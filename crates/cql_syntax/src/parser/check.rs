@@ -1,7 +1,7 @@
 //! Parses the constraints of a column.
 
 use super::Parser;
-use crate::ast::{Constraint, ConstraintKind, Name};
+use crate::ast::{Constraint, ConstraintKind, Name, Term};
 use crate::lexer::{Kind, Symbol};
 use cql_value::error::Error;
 
@@ -15,11 +15,18 @@ pub fn parse_constraints(text: &str) -> Result<Vec<Constraint>, Error> {
     parser.expect_end().map(|()| constraints)
 }
 
+/// Parses the stored text of a column's default.
+pub fn parse_default(text: &str) -> Result<Term, Error> {
+    let mut parser = Parser::new(text)?;
+    let term = parser.term()?;
+    parser.expect_end().map(|()| term)
+}
+
 impl Parser<'_> {
     /// Parses `[NOT NULL] [CHECK constraint AND …]`.
     pub(super) fn column_constraints(&mut self) -> Result<Vec<Constraint>, Error> {
         let mut constraints = Vec::new();
-        if self.is_word("not") {
+        if self.is_word("not") && !self.second().1.eq_ignore_ascii_case("valid") {
             constraints.push(self.constraint()?);
         }
         if self.accept_word("check")? {

@@ -2,9 +2,8 @@
 
 use super::{Parser, unquote};
 use crate::ast::{
-    AlterTable, AlterType, Alteration, ColumnDefinition, CopyTable, CreateKeyspace, CreateTable, CreateType,
-    DropKeyspace, DropTable, Name, OptionValue, PrimaryKey, StatementKind, TableName, TableOption, TypeAlteration,
-    TypeName, ViewStatement,
+    AlterType, ColumnDefinition, CopyTable, CreateKeyspace, CreateTable, CreateType, DropKeyspace, DropTable, Name,
+    OptionValue, PrimaryKey, StatementKind, TableName, TableOption, TypeAlteration, TypeName, ViewStatement,
 };
 use crate::lexer::{Kind, Symbol};
 use cql_value::error::Error;
@@ -87,59 +86,7 @@ impl Parser<'_> {
                 () => Err(self.unsupported_object("TABLE, TYPE or ROLE")),
             };
         }
-        let if_exists = self.if_exists()?;
-        let table = self.table_name()?;
-        let change = if self.accept_word("add")? {
-            let if_not_exists = self.if_not_exists()?;
-            Alteration::Add { if_not_exists, columns: self.optionally_parenthesized(Self::column_definition)? }
-        } else if self.accept_word("drop")? {
-            if self.is_word("compact") && self.second().1.eq_ignore_ascii_case("storage") {
-                return Err(self.unsupported("COMPACT STORAGE"));
-            }
-            let if_exists = self.if_exists()?;
-            let columns = self.optionally_parenthesized(|parser| parser.name("a column"))?;
-            let mut timestamp = None;
-            if self.accept_word("using")? {
-                self.expect_word("timestamp")?;
-                timestamp = self.lexer.slice(self.token).parse().ok();
-                if self.token.kind != Kind::Integer || timestamp.is_none() {
-                    return Err(self.unexpected("a timestamp"));
-                }
-                self.advance()?;
-            }
-            Alteration::Drop { if_exists, columns, timestamp }
-        } else if self.accept_word("rename")? {
-            Alteration::Rename { if_exists: self.if_exists()?, columns: self.renamings()? }
-        } else if self.accept_word("alter")? {
-            self.alter_column()?
-        } else if self.accept_word("with")? {
-            let mut options = vec![self.option()?];
-            while self.accept_word("and")? {
-                self.check_list_limit(options.len())?;
-                options.push(self.option()?);
-            }
-            Alteration::With(options)
-        } else {
-            return Err(self.unexpected("ADD, ALTER, DROP, RENAME or WITH"));
-        };
-        Ok(StatementKind::AlterTable(AlterTable { table, if_exists, change }))
-    }
-
-    fn alter_column(&mut self) -> Result<Alteration, Error> {
-        let if_exists = self.if_exists()?;
-        let column = self.name("a column")?;
-        if self.is_word("masked") || self.second().1.eq_ignore_ascii_case("masked") {
-            return Err(self.refused("masked columns (dynamic data masking)"));
-        }
-        let constraints = self.column_constraints()?;
-        if constraints.is_empty() {
-            if !self.accept_word("drop")? {
-                let message = format!("the type of column {} cannot be changed; add a new column", column.text);
-                return Err(Error::invalid(self.token.at, message));
-            }
-            self.expect_word("check")?;
-        }
-        Ok(Alteration::Check { if_exists, column, constraints })
+        self.alter_table().map(StatementKind::AlterTable)
     }
 
     /// Consumes the commas after a column or field, and returns whether another follows. Spare commas are allowed.
@@ -149,7 +96,7 @@ impl Parser<'_> {
         Ok(has_comma && !self.is(Symbol::Close))
     }
 
-    fn renamings(&mut self) -> Result<Vec<(Name, Name)>, Error> {
+    pub(super) fn renamings(&mut self) -> Result<Vec<(Name, Name)>, Error> {
         let mut renamings = Vec::new();
         loop {
             self.check_list_limit(renamings.len())?;
@@ -160,15 +107,6 @@ impl Parser<'_> {
                 return Ok(renamings);
             }
         }
-    }
-
-    fn optionally_parenthesized<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
-        let bracketed = self.accept(Symbol::Open)?;
-        let items = self.list(item)?;
-        if bracketed {
-            self.expect(Symbol::Close)?;
-        }
-        Ok(items)
     }
 
     fn alter_type(&mut self) -> Result<AlterType, Error> {
@@ -331,7 +269,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn column_definition(&mut self) -> Result<ColumnDefinition, Error> {
+    pub(super) fn column_definition(&mut self) -> Result<ColumnDefinition, Error> {
         self.refuse_table_constraint()?;
         let name = self.name("a column")?;
         let type_name = self.type_name()?;
@@ -339,7 +277,12 @@ impl Parser<'_> {
         if self.is_word("masked") {
             return Err(self.refused("masked columns (dynamic data masking)"));
         }
+        // As in SQL, the default may come before the constraints, after them or after NOT NULL.
         let mut constraints = self.column_constraints()?;
+        let default = if self.accept_word("default")? { Some(self.term()?) } else { None };
+        if default.is_some() {
+            constraints.extend(self.column_constraints()?);
+        }
         let is_primary_key = self.accept_word("primary")?;
         if is_primary_key {
             self.expect_word("key")?;
@@ -347,7 +290,7 @@ impl Parser<'_> {
                 constraints = self.column_constraints()?;
             }
         }
-        Ok(ColumnDefinition { name, type_name, is_static, is_primary_key, constraints })
+        Ok(ColumnDefinition { name, type_name, is_static, is_primary_key, constraints, default })
     }
 
     pub(super) fn primary_key(&mut self) -> Result<PrimaryKey, Error> {

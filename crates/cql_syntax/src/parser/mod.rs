@@ -2,12 +2,14 @@
 //!
 //! The recursive rules (values and types) stop at a depth of `DEPTH_MAX`.
 
+mod alter;
 mod check;
 mod class;
 mod comment;
 mod ddl;
 mod expression;
 mod index;
+mod job;
 mod mutation;
 mod relation;
 pub(crate) mod roles;
@@ -15,10 +17,12 @@ mod select;
 mod sql_habits;
 mod term;
 mod transaction;
+mod undo;
 mod view;
 
-pub use check::parse_constraints;
+pub use check::{parse_constraints, parse_default};
 pub use ddl::parse_option_map;
+pub use job::parse_bulk_change;
 pub use view::parse_view_where;
 
 use crate::ast::{Marker, Mutation, Name, Statement, StatementKind, TableName};
@@ -84,6 +88,8 @@ struct Parser<'a> {
     token: Token,
     markers: Vec<Marker>,
     in_transaction: bool,
+    /// Whether a write needs no WHERE, and its values may name the columns of its row.
+    in_job: bool,
     /// What a name in a term may stand for.
     names: Names,
     /// The number of statements in the blocks of a transaction so far.
@@ -106,6 +112,7 @@ impl<'a> Parser<'a> {
             token,
             markers: Vec::new(),
             in_transaction: false,
+            in_job: false,
             names: Names::None,
             steps: 0,
             value_count: 0,
@@ -133,6 +140,9 @@ impl<'a> Parser<'a> {
         if self.accept_word("use")? {
             return self.name("a keyspace").map(StatementKind::Use);
         }
+        if let Some(statement) = self.job_statement()? {
+            return Ok(statement);
+        }
         if self.accept_word("create")? {
             return self.create();
         }
@@ -141,6 +151,12 @@ impl<'a> Parser<'a> {
         }
         if self.accept_word("alter")? {
             return self.alter();
+        }
+        if self.accept_word("undrop")? {
+            return self.undrop().map(StatementKind::Undo);
+        }
+        if self.accept_word("purge")? {
+            return self.purge().map(StatementKind::Undo);
         }
         if self.accept_word("comment")? {
             return self.comment_on();

@@ -2,8 +2,8 @@
 
 use super::{Names, Parser};
 use crate::ast::{
-    Assignment, AssignmentOp, Delete, Insert, Json, Name, Operand, Operator, Part, RowCondition, RowConditionKind,
-    RowTest, RowTestKind, TableName, Term, TermKind, Update, Using,
+    Assignment, AssignmentOp, Delete, Insert, Json, Name, Operand, Operator, Part, Relation, RowCondition,
+    RowConditionKind, RowTest, RowTestKind, TableName, Term, TermKind, Update, Using,
 };
 use crate::lexer::{Kind, Symbol};
 use cql_value::error::{At, Error};
@@ -71,8 +71,7 @@ impl Parser<'_> {
         let using = self.using()?;
         self.expect_word("set")?;
         let assignments = self.list(Self::assignment)?;
-        self.expect_word("where")?;
-        let relations = self.relations()?;
+        let relations = self.written_rows()?;
         let condition = self.row_condition()?;
         Ok(Update { table, using, assignments, relations, condition, at })
     }
@@ -87,10 +86,17 @@ impl Parser<'_> {
         if let Some(ttl) = &using.ttl {
             return Err(Error::syntax(ttl.at, "USING TTL is not allowed on DELETE"));
         }
-        self.expect_word("where")?;
-        let relations = self.relations()?;
+        let relations = self.written_rows()?;
         let condition = self.row_condition()?;
         Ok(Delete { columns, table, using, relations, condition, at })
+    }
+
+    fn written_rows(&mut self) -> Result<Vec<Relation>, Error> {
+        if self.in_job && !self.is_word("where") {
+            return Ok(Vec::new());
+        }
+        self.expect_word("where")?;
+        self.relations()
     }
 
     fn deleted_column(&mut self) -> Result<(Name, Option<Part>), Error> {
@@ -171,31 +177,33 @@ impl Parser<'_> {
             return Ok(Assignment { column, part, op: AssignmentOp::Subtract, operand: self.operand()? });
         }
         self.expect(Symbol::Eq)?;
-        let (op, term) = split_assigned(&column, self.with_names(Names::References, Self::expression)?)?;
-        if !self.in_transaction && term.reads_rows() {
+        let whole = self.with_names(Names::References, Self::expression)?;
+        let as_expression = self.in_job.then(|| whole.clone());
+        let (op, term) = match (split_assigned(&column, whole), as_expression) {
+            // In a job, `b = a + 1` and `n = 1 + n` are sums, and only a list can be prepended to.
+            (Err(_), Some(whole)) => (AssignmentOp::Set, whole),
+            (Ok((AssignmentOp::Prepend, term)), Some(whole)) if !matches!(term.kind, TermKind::List(_)) => {
+                (AssignmentOp::Set, whole)
+            }
+            (split, _) => split?,
+        };
+        if !self.in_transaction && !self.in_job && term.reads_rows() {
             return Err(Error::syntax(
                 term.at,
                 format!("a value expected; column {} can only be computed from itself, as in c = c + 1", column.text),
             ));
         }
-        Ok(Assignment { column, part, op, operand: operand_of(term) })
+        Ok(Assignment { column, part, op, operand: term.into() })
     }
 
     /// Parses a term, which inside a transaction may contain references.
     fn value(&mut self) -> Result<Term, Error> {
-        self.with_names(if self.in_transaction { Names::References } else { Names::None }, Self::expression)
+        let names = if self.in_transaction || self.in_job { Names::References } else { Names::None };
+        self.with_names(names, Self::expression)
     }
 
     fn operand(&mut self) -> Result<Operand, Error> {
-        self.value().map(operand_of)
-    }
-}
-
-fn operand_of(term: Term) -> Operand {
-    match term.as_reference() {
-        Some(reference) => Operand::Reference(reference),
-        None if term.reads_rows() => Operand::Computed(term),
-        None => Operand::Term(term),
+        self.value().map(Operand::from)
     }
 }
 

@@ -76,7 +76,7 @@ impl Parser<'_> {
     }
 
     /// The select list, and clauses that hold only its modifiers.
-    fn selection(&mut self) -> Result<(Clauses, Selection), Error> {
+    pub(super) fn selection(&mut self) -> Result<(Clauses, Selection), Error> {
         let clauses =
             Clauses { json: self.modifier("json")?, distinct: self.modifier("distinct")?, ..Clauses::default() };
         let selection =
@@ -96,7 +96,7 @@ impl Parser<'_> {
         if self.accept_word("as")? { self.name("a result column").map(Some) } else { Ok(None) }
     }
 
-    fn select_rest(&mut self, mut clauses: Clauses, selection: Selection, at: At) -> Result<Select, Error> {
+    pub(super) fn select_rest(&mut self, mut clauses: Clauses, selection: Selection, at: At) -> Result<Select, Error> {
         self.expect_word("from")?;
         let table = self.table_name()?;
         let relations = if self.accept_word("where")? { self.relations()? } else { Vec::new() };

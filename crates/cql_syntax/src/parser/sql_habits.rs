@@ -11,7 +11,14 @@ const OR: &str = "WHERE has no OR; write `column IN (a, b)` for several values o
                   for each alternative";
 const UNIQUE: &str =
     "a table's definition has no UNIQUE; create the table without it, and then CREATE UNIQUE INDEX ON table (column)";
-const DEFAULT: &str = "a column has no DEFAULT, and is null until it is written; give the value in each INSERT";
+const OFFSET: &str = "CQL has no OFFSET; let the driver fetch the next page, or restrict the key to what follows the \
+                      last row";
+const RETURNING: &str = "a write has no RETURNING; put a SELECT before it in BEGIN TRANSACTION, which returns the \
+                         values from before the write";
+const ON_CONFLICT: &str = "CQL has no ON CONFLICT; an INSERT overwrites an existing row, and with IF NOT EXISTS it \
+                           leaves that row alone";
+const MANY_ROWS: &str = "an UPDATE needs WHERE and a primary key; to change many rows, write CREATE JOB name AS UPDATE";
+const COPIED_ROWS: &str = "an INSERT with SELECT runs as a job; write CREATE JOB name AS INSERT";
 const ROWS: &str = "an INSERT writes one row; put one INSERT for each row between BEGIN BATCH and APPLY BATCH";
 const NO_TABLE: &str = "a SELECT needs FROM and a table; to compute a value, write SELECT now() FROM system.local";
 const COLUMNS: &str = "an INSERT must list its columns; write INSERT INTO table (a, b) VALUES (1, 2)";
@@ -35,6 +42,11 @@ impl Parser<'_> {
         if self.token.kind == Kind::QuotedName && error.message.starts_with("a value expected") {
             return Error::syntax(error.at, QUOTES);
         }
+        let is_at_end = self.token.kind == Kind::End || self.is(Symbol::Semicolon);
+        let is_update = text.trim_start().get(..6).is_some_and(|verb| verb.eq_ignore_ascii_case("update"));
+        if is_at_end && is_update && error.message.starts_with("WHERE expected") {
+            return Error::syntax(error.at, MANY_ROWS);
+        }
         match self.advice(&Context::before(text, self.token)) {
             Some(advice) => Error::syntax(error.at, advice),
             None => error,
@@ -45,6 +57,10 @@ impl Parser<'_> {
         let follows = |word: &str| context.previous.eq_ignore_ascii_case(word);
         let is_at_end = self.token.kind == Kind::End || self.is(Symbol::Semicolon);
         match context.clause.as_str() {
+            "from" | "where" | "order" | "limit" if self.is_word("offset") => Some(OFFSET),
+            "where" | "values" | "if" | "using" if self.is_word("returning") => Some(RETURNING),
+            "values" if self.is_word("on") && self.has_word_ahead("conflict") => Some(ON_CONFLICT),
+            "into" if self.is_word("select") => Some(COPIED_ROWS),
             "select" if is_at_end && !self.in_transaction && !follows("select") && !follows(",") => {
                 (context.open_brackets == 0).then_some(NO_TABLE)
             }
@@ -55,7 +71,6 @@ impl Parser<'_> {
             "where" if self.is_word("or") => Some(OR),
             "values" if self.is(Symbol::Comma) && follows(")") && context.open_brackets == 0 => Some(ROWS),
             "table" if self.is_word("unique") || follows("unique") => Some(UNIQUE),
-            "table" if self.is_word("default") && !matches!(context.previous, "(" | ",") => Some(DEFAULT),
             _ => None,
         }
     }
@@ -116,8 +131,6 @@ mod tests {
             ("DELETE FROM a WHERE y = 1 AND (x = 1 or x = 2)", OR),
             ("CREATE TABLE t (k int PRIMARY KEY, e text UNIQUE)", UNIQUE),
             ("CREATE TABLE IF NOT EXISTS t (k int PRIMARY KEY, e text, UNIQUE (e))", UNIQUE),
-            ("CREATE TABLE t (k int PRIMARY KEY, e int DEFAULT 0)", DEFAULT),
-            ("ALTER TABLE t ADD e int DEFAULT 0", DEFAULT),
             ("INSERT INTO t (k) VALUES (1), (2)", ROWS),
             ("INSERT INTO k.t VALUES (1, 'a')", COLUMNS),
             ("DELETE FROM k.t", ALL_ROWS),

@@ -2,8 +2,9 @@
 
 use super::Printer;
 use crate::ast::{
-    AlterTable, AlterType, Alteration, ColumnDefinition, Comment, CommentSubject, Constraint, ConstraintKind,
-    CopyTable, CreateIndex, CreateTable, CreateType, Name, OptionValue, TableOption, TypeAlteration, TypeName,
+    AlterTable, AlterType, Alteration, ColumnAlteration, ColumnDefinition, Comment, CommentSubject, Constraint,
+    ConstraintKind, CopyTable, CreateIndex, CreateTable, CreateType, Name, OptionValue, TableOption, Term,
+    TypeAlteration, TypeName,
 };
 use std::fmt::{self, Write as _};
 
@@ -34,6 +35,15 @@ impl fmt::Display for Constraints<'_> {
     }
 }
 
+/// The text of a term without bind markers.
+pub struct Value<'t>(pub &'t Term);
+
+impl fmt::Display for Value<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Printer { f, markers: &[] }.term(self.0)
+    }
+}
+
 impl Printer<'_, '_> {
     pub(super) fn type_name(&mut self, of: &TypeName) -> fmt::Result {
         if let Some(keyspace) = &of.keyspace {
@@ -56,6 +66,10 @@ impl Printer<'_, '_> {
         self.text(" ")?;
         self.type_name(&column.type_name)?;
         self.text(if column.is_static { " STATIC" } else { "" })?;
+        if let Some(default) = &column.default {
+            self.text(" DEFAULT ")?;
+            self.term(default)?;
+        }
         if !column.constraints.is_empty() {
             write!(self.f, " CHECK {}", Constraints { all: &column.constraints, column: None })?;
         }
@@ -76,25 +90,48 @@ impl Printer<'_, '_> {
         self.text(if alter.if_exists { "ALTER TABLE IF EXISTS " } else { "ALTER TABLE " })?;
         self.table(&alter.table)?;
         match &alter.change {
-            Alteration::Add { if_not_exists, columns } => {
+            Alteration::Add { if_not_exists, columns, skips_rows } => {
                 self.text(if *if_not_exists { " ADD IF NOT EXISTS " } else { " ADD " })?;
-                self.bracketed("(", columns, ")", Self::column_definition)
+                self.bracketed("(", columns, ")", Self::column_definition)?;
+                self.not_valid(*skips_rows)
             }
             Alteration::Drop { if_exists, columns, timestamp } => {
                 self.bracketed(if *if_exists { " DROP IF EXISTS (" } else { " DROP (" }, columns, ")", Self::name)?;
                 timestamp.map_or(Ok(()), |micros| self.text(&format!(" USING TIMESTAMP {micros}")))
             }
             Alteration::Rename { if_exists, columns } => self.renamings(*if_exists, columns),
-            Alteration::Check { if_exists, column, constraints } => {
+            Alteration::Check { if_exists, column, constraints, skips_rows } => {
                 self.text(if *if_exists { " ALTER IF EXISTS " } else { " ALTER " })?;
                 self.name(column)?;
                 if constraints.is_empty() {
                     return self.text(" DROP CHECK");
                 }
-                write!(self.f, " CHECK {}", Constraints { all: constraints, column: None })
+                write!(self.f, " CHECK {}", Constraints { all: constraints, column: None })?;
+                self.not_valid(*skips_rows)
             }
+            Alteration::Column(column, change) => self.alter_column(&super::quote_name(&column.text), change),
+            Alteration::RenameTo(name) => write!(self.f, " RENAME TO {}", super::quote_name(&name.text)),
             Alteration::With(options) => self.options(" WITH ", options),
         }
+    }
+
+    fn alter_column(&mut self, column: &str, change: &ColumnAlteration) -> fmt::Result {
+        let verb = if matches!(change, ColumnAlteration::Rename(_)) { "RENAME" } else { "ALTER" };
+        write!(self.f, " {verb} COLUMN {column} ")?;
+        match change {
+            ColumnAlteration::Rename(name) => self.text("TO ").and_then(|()| self.name(name)),
+            ColumnAlteration::Type(ty) => self.text("TYPE ").and_then(|()| self.type_name(ty)),
+            ColumnAlteration::Default(Some(value)) => self.text("SET DEFAULT ").and_then(|()| self.term(value)),
+            ColumnAlteration::Default(None) => self.text("DROP DEFAULT"),
+            ColumnAlteration::SetNotNull { skips_rows } => {
+                self.text("SET NOT NULL").and_then(|()| self.not_valid(*skips_rows))
+            }
+            ColumnAlteration::DropNotNull => self.text("DROP NOT NULL"),
+        }
+    }
+
+    fn not_valid(&mut self, skips_rows: bool) -> fmt::Result {
+        self.text(if skips_rows { " NOT VALID" } else { "" })
     }
 
     fn renamings(&mut self, if_exists: bool, names: &[(Name, Name)]) -> fmt::Result {

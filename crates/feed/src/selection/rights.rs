@@ -67,6 +67,12 @@ impl Selection {
                 withheld.extend(tables.map(|(_, table)| table.id));
             }
         }
+        // UNDROP, or a RENAME back, gives the name to the very table that has had it.
+        if let Some(last) = history.schemas().next() {
+            for (_, table) in self.names.iter().flat_map(|name| Self::named(name, last)) {
+                withheld.remove(&table.id);
+            }
+        }
         self.withheld = withheld;
     }
 }

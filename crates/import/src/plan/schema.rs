@@ -310,7 +310,8 @@ impl Planner<'_> {
                 continue;
             }
             let what = format!("the constraints of column {} in {subject}", column.text);
-            let change = Alteration::Check { if_exists: false, column, constraints };
+            // The source has never checked its stored rows either.
+            let change = Alteration::Check { if_exists: false, column, constraints, skips_rows: true };
             let statement =
                 StatementKind::AlterTable(AlterTable { table: create.table.clone(), if_exists: false, change });
             match applied(&self.schema, &statement) {

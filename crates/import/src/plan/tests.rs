@@ -120,7 +120,7 @@ fn constraints_follow_the_rows() {
     let source = catalog(vec![("t", Table { described: Some(described.to_owned()), ..table("int") })]);
     let plan = planned(&source, &catalog(vec![]));
     assert!(!plan.steps[1].text.contains("CHECK") && plan.tables[0].columns[1].is_required);
-    assert_eq!(plan.constraints[0].text, "ALTER TABLE k.t ALTER v CHECK NOT NULL AND v > 0");
+    assert_eq!(plan.constraints[0].text, "ALTER TABLE k.t ALTER v CHECK NOT NULL AND v > 0 NOT VALID");
     assert!(planned(&source, &source).constraints.is_empty());
 }
 

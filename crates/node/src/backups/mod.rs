@@ -76,6 +76,7 @@ async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> 
 
 /// `supported` is the newest cluster version that the command knows.
 async fn serve(backups: &Rc<Backups>, request: Request, supported: ClusterVersion) -> Result<Reply, String> {
+    backup::command_version::check_schema(supported, &backups.schema.current())?;
     let pins = &backups.pins;
     let done = |()| Reply::Done;
     match request {

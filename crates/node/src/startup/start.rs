@@ -5,7 +5,9 @@ use super::ports::Port;
 use super::rebuild;
 use super::reservations::Reservations;
 use super::services::NodeServices;
-use super::tasks::{build_indexes, evict_snapshots, keep_schema_current, start_sync_points, tick, watch_journal};
+use super::tasks::{
+    build_indexes, evict_snapshots, keep_schema_current, purge_dropped, start_sync_points, tick, watch_journal,
+};
 use crate::Boxed;
 use crate::Error;
 use crate::Fatal;
@@ -386,6 +388,7 @@ impl NodeBase {
                 Arc::clone(&self.rows),
             )),
             spawn_local(evict_snapshots(Rc::clone(services), Arc::clone(&self.rows), Arc::clone(&self.buffers))),
+            spawn_local(purge_dropped(Rc::clone(services), Arc::clone(&self.rows), Arc::clone(&self.buffers))),
             spawn_local(crate::feeds::keep_retention(Rc::clone(&services.feeds), Arc::clone(&self.rows))),
             spawn_local(crate::snapshots::keep_moments(Rc::clone(&services.rounds), Rc::clone(&services.schema))),
             spawn_local(crate::backups::reports::keep(Rc::clone(&services.backups))),

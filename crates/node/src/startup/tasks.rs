@@ -13,7 +13,7 @@ use actix::Recipient;
 use command_store::StoreInput;
 use coordinator::CoordinatorInput;
 use cql_server::{Answer, NewTxn};
-use cql_txn::{Action, Outcome, TxnResult, decode_result};
+use cql_txn::{Action, Bound, Ddl, Outcome, Purge, TxnResult, decode_result};
 use journal::{Disk, RealDisk};
 use protocol::{Inbox, Tell, TxnKind};
 use row_store::disk::RowStore;
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 /// Interval for checking the clock reservation and schema agreement. A reservation lasts for seconds.
 const TICK: Duration = Duration::from_millis(50);
@@ -138,6 +138,27 @@ pub(super) async fn evict_snapshots(services: Rc<NodeServices>, rows: Arc<RowSto
                 info!("ending snapshot {number:016x}, because it holds disk space that writes will need");
                 tell_stores(StoreInput::EvictSnapshot(number));
             }
+        }
+    }
+}
+
+/// Frees the rows of dropped tables once their day has ended, or once writes will need their disk space. Every node does
+/// that, because one whose disk is full may be the only one that knows.
+pub(super) async fn purge_dropped(services: Rc<NodeServices>, rows: Arc<RowStore>, buffers: Arc<Buffers>) {
+    loop {
+        sleep(EVICTION_INTERVAL).await;
+        let schema = services.view.schema.load_full();
+        if schema.retention.entries.is_empty() || !services.topology.reaches_quorum() {
+            continue;
+        }
+        let lacks_space = missing_disk_space(&services, &rows, &buffers).await > 0;
+        let Some(purge) = schema.retention.due_purge(services.view.time.now().wall, lacks_space) else { continue };
+        let Ok(bound) = Bound::of_ddl(&purge, &schema) else { continue };
+        let answer = services.worker.transact(NewTxn::of(bound, false)).await;
+        if let (Ddl::Purge(Purge::ForSpace { .. }), Some((Answer::Applied { .. }, _))) = (purge, answer) {
+            warn!(
+                "disk space is short, so the rows of dropped and truncated tables are freed; UNDROP cannot return them"
+            );
         }
     }
 }

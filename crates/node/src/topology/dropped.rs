@@ -1,4 +1,4 @@
-//! Removes the rows of dropped or truncated tables once no transaction can read them.
+//! Removes the rows of dropped or truncated tables once no transaction can read them, and no UNDROP can return them.
 //!
 //! The GC watermark of a blocked replication group stands still. Its tables stay, and delay those of no other group.
 
@@ -33,7 +33,7 @@ impl SeenTables {
         if self.version.replace(schema.version) == Some(schema.version) {
             return;
         }
-        for (keyspace, table) in schema.tables() {
+        for (keyspace, table) in schema.tables().chain(schema.retention.tables()) {
             let ids = table.indexes.iter().map(|index| index.id).chain([table.id]);
             self.groups.extend(ids.map(|id| (id, keyspace.group_of(table))));
         }
@@ -63,7 +63,7 @@ pub(crate) async fn drop_tables(
         let groups = if blocked.is_empty() { BTreeMap::new() } else { seen.groups.clone() };
         let is_gone: IsGone = Arc::new(move |table| {
             let is_covered = blocked.is_empty() || groups.get(&table).is_some_and(|group| !blocked.contains(*group));
-            is_covered && schema.has_dropped(table)
+            is_covered && schema.has_discarded(table)
         });
         let mut unread =
             std::pin::pin!(await_last_read(&view, &topology, &stores, version, blocked, Arc::clone(&is_gone)));

@@ -74,7 +74,7 @@ impl UniqueIndex {
             columns[0] = format!("lower({})", columns[0]);
         }
         let filter = String::from_iter(self.filter.iter().map(|filter| format!(" WHERE {}", filter.text())));
-        format!("({}){filter}", columns.join(", "))
+        format!("({}){filter} WITH OPTIONS = {{'allow_expiry': 'true'}}", columns.join(", "))
     }
 
     /// The WHERE clause that looks up these terms, one for each column.

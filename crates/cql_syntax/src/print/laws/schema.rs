@@ -38,7 +38,7 @@ pub(super) fn a_type() -> impl Strategy<Value = TypeName> + Clone {
 
 fn a_column() -> impl Strategy<Value = ColumnDefinition> {
     (a_name(), a_type(), any::<bool>(), any::<bool>()).prop_map(|(name, type_name, is_static, is_primary_key)| {
-        ColumnDefinition { name, type_name, is_static, is_primary_key, constraints: Vec::new() }
+        ColumnDefinition { name, type_name, is_static, is_primary_key, constraints: Vec::new(), default: None }
     })
 }
 
@@ -79,8 +79,12 @@ fn a_new_view() -> impl Strategy<Value = CreateView> {
 
 fn an_alteration() -> impl Strategy<Value = Alteration> {
     prop_oneof![
-        (any::<bool>(), prop::collection::vec(a_column(), 1..3))
-            .prop_map(|(if_not_exists, columns)| Alteration::Add { if_not_exists, columns }),
+        (any::<bool>(), prop::collection::vec(a_column(), 1..3), any::<bool>())
+            .prop_map(|(if_not_exists, columns, skips_rows)| Alteration::Add { if_not_exists, columns, skips_rows }),
+        (a_name(), a_name()).prop_map(|(from, to)| Alteration::Column(from, crate::ast::ColumnAlteration::Rename(to))),
+        (a_name(), a_type())
+            .prop_map(|(column, ty)| Alteration::Column(column, crate::ast::ColumnAlteration::Type(ty))),
+        a_name().prop_map(Alteration::RenameTo),
         (any::<bool>(), names(1), any::<Option<i64>>()).prop_map(|(if_exists, columns, timestamp)| Alteration::Drop {
             if_exists,
             columns,
