@@ -33,8 +33,8 @@ pub(super) async fn round_trip(cluster: &Cluster, shapes: &[Shape]) -> Vec<Strin
     let mut differences = Vec::new();
     let mut compared = 0;
     for [source, copy] in shapes.iter().map(names) {
-        let exported = rows(cluster, &source).await;
-        let loaded = rows(cluster, &copy).await;
+        let exported = rows_of(cluster, &format!("SELECT * FROM {source}")).await;
+        let loaded = rows_of(cluster, &format!("SELECT * FROM {copy}")).await;
         compared += exported.len();
         if exported != loaded {
             let lost = exported.difference(&loaded).next();
@@ -47,9 +47,8 @@ pub(super) async fn round_trip(cluster: &Cluster, shapes: &[Shape]) -> Vec<Strin
 }
 
 /// The bytes of each cell, in hexadecimal.
-async fn rows(cluster: &Cluster, table: &str) -> BTreeSet<Vec<Option<String>>> {
-    let text = format!("SELECT * FROM {table}");
-    let request = Request { page_size: Some(1000), ..Request::new(&text, Some(UNBUNDLED_NODE)) };
+pub(super) async fn rows_of(cluster: &Cluster, text: &str) -> BTreeSet<Vec<Option<String>>> {
+    let request = Request { page_size: Some(1000), ..Request::new(text, Some(UNBUNDLED_NODE)) };
     let pages = cluster.send(&request).await.expect("rows").pages;
     let width = pages[0].columns().len();
     pages.iter().flat_map(Rows::iter).map(|row| (0..width).map(|at| row.bytes(at).map(hex::encode)).collect()).collect()

@@ -22,6 +22,7 @@ mod csv;
 mod draw;
 mod event;
 mod feed;
+mod jobs;
 mod outcome;
 mod path;
 mod references;

@@ -100,6 +100,10 @@ pub(super) async fn run_round(seed: u64, settings: &Settings, report: &mut Repor
             println!("-- Seed {seed}: a table has changed on its way through CSV.\n{text}");
             *report.differences.entry("CSV").or_default() += 1;
         }
+        for text in super::jobs::compare(&cluster, &shapes).await {
+            println!("-- Seed {seed}: a table has changed on its way through jobs.\n{text}");
+            *report.differences.entry("jobs").or_default() += 1;
+        }
     }
     if let Some(text) = cluster.processes.failed_check() {
         println!("-- Seed {seed}: `accordd check` has failed.\n{text}");

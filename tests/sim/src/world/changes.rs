@@ -258,6 +258,10 @@ impl World<'_> {
         let schema = Arc::clone(&self.host(node).published);
         let prepared = cql_txn::parse(text).and_then(|parsed| cql_txn::prepare(&parsed, &schema, None));
         let bound = prepared.and_then(|prepared| prepared.bind(&[], &schema)).expect(text);
+        self.start_ddl(node, text, bound);
+    }
+
+    pub(super) fn start_ddl(&mut self, node: NodeId, text: &str, bound: cql_txn::Bound) {
         self.trace.say(self.time, || format!("** {text} at {node}"));
         self.start(node, Purpose::Ddl, (bound.kind, bound.keys, bound.body));
     }

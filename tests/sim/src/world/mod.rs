@@ -197,7 +197,7 @@ impl<'a> World<'a> {
             changes: changes::Changes::new(seed, &options),
             tables: None,
             mixed: tables::Mixed::new(seed, &options),
-            programs: programs::Programs::new(seed),
+            programs: programs::Programs::new(seed, &options),
             drivers: drivers::Drivers::new(seed),
             checks: checks::Checks::new(seed),
             clocks: clocks::Clocks::new(seed),

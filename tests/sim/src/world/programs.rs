@@ -1,10 +1,11 @@
 //! Runs programs and the builds of views, while an operator creates and drops views and truncates their bases.
 //!
-//! T-FINISH: once the faults are over, every request gets a result and every build and fence ends.
+//! T-FINISH: once the faults are over, every request gets a result and every build, job and fence ends.
 
 mod builders;
 mod claims;
 mod crowds;
+mod ledger;
 #[cfg(all(test, feature = "mutants"))]
 mod scripts;
 mod sessions;
@@ -15,7 +16,7 @@ pub(super) use sessions::answer_of;
 use super::{Event, World, stream};
 use crate::checker::Rng;
 use crate::cql::programs::{Attempt, BASES, Catalog, KEYSPACE, oracle};
-use crate::options::TICK;
+use crate::options::{Options, TICK};
 use cql_txn::Bound;
 use protocol::{ClientOutcome, NodeId, TxnKind};
 use std::collections::BTreeMap;
@@ -33,6 +34,8 @@ pub(super) enum ProgramEvent {
     /// Some clients send their requests to one node.
     Burst,
     Operator,
+    /// The next step of the workload of jobs.
+    Ledger,
     PollBuilders,
     Claims(NodeId, claims::ClaimEvent),
     /// The session with this number starts its next transaction.
@@ -46,13 +49,14 @@ pub(super) enum ProgramEvent {
 impl ProgramEvent {
     /// Whether it is part of the plan of the faults, which stands still during a hold.
     pub(super) fn is_planned(&self) -> bool {
-        matches!(self, Self::Burst | Self::Operator)
+        matches!(self, Self::Burst | Self::Operator | Self::Ledger)
     }
 }
 
 enum Waiter {
     Session(u32),
     Builder(u64),
+    Ledger(ledger::Write),
 }
 
 pub(super) struct Programs {
@@ -62,6 +66,7 @@ pub(super) struct Programs {
     session_count: u32,
     builders: builders::Builders,
     claims: claims::ClaimHosts,
+    ledger: ledger::Ledger,
     /// Whether T-TURN applies to new requests.
     checks_turns: bool,
     /// Both are by operation number.
@@ -70,7 +75,7 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, options: &Options) -> Self {
         let mut rng = stream(seed, 152);
         let builders = builders::Builders::draw(&mut rng);
         Self {
@@ -79,6 +84,7 @@ impl Programs {
             session_count: 0,
             builders,
             claims: claims::ClaimHosts::default(),
+            ledger: ledger::Ledger::new(seed, options),
             checks_turns: false,
             attempts: BTreeMap::new(),
             waiters: BTreeMap::new(),
@@ -119,6 +125,9 @@ impl World<'_> {
         for event in [ProgramEvent::Burst, ProgramEvent::Operator, ProgramEvent::PollBuilders] {
             self.programs_after(50, event);
         }
+        if self.programs.ledger.is_on() {
+            self.programs_after(1, ProgramEvent::Ledger);
+        }
     }
 
     /// Runs builders in a cluster without clients, for the views that a restore builds again.
@@ -144,9 +153,10 @@ impl World<'_> {
     pub(super) fn on_program_event(&mut self, event: ProgramEvent) {
         match event {
             _ if self.changes.is_over => {}
-            ProgramEvent::Burst | ProgramEvent::Operator if !self.is_faulty() => {}
+            _ if event.is_planned() && !self.is_faulty() => {}
             ProgramEvent::Burst => self.send_burst(),
             ProgramEvent::Operator => self.change_views(),
+            ProgramEvent::Ledger => self.step_ledger(),
             ProgramEvent::PollBuilders => self.poll_builders(),
             ProgramEvent::Claims(node, event) => self.on_claim_event(node, event),
             ProgramEvent::Resume(session) => self.resume_session(session),
@@ -157,6 +167,7 @@ impl World<'_> {
                 match waiter {
                     Waiter::Session(session) => self.on_attempt_answered(session, outcome),
                     Waiter::Builder(ticket) => self.on_build_transacted(ticket, outcome),
+                    Waiter::Ledger(write) => self.on_ledger_answered(write, outcome),
                 }
             }
         }
@@ -231,6 +242,9 @@ impl World<'_> {
         if let Some(session) = self.programs.sessions.values().next() {
             return Some(("T-FINISH", format!("`{}` has no result", session.text())));
         }
+        if let Some((.., name, job)) = self.newest_schema().jobs().find(|(.., job)| job.state.is_active()) {
+            return Some(("T-FINISH", format!("the job {name} is {job:?}")));
+        }
         let mut tables = self.newest_schema().tables();
         let (_, view) = tables.find(|(_, table)| table.build().is_active() || table.fence().is_some())?;
         Some(("T-FINISH", format!("{} is at {:?}, with the fence {:?}", view.name, view.build(), view.fence())))
@@ -260,7 +274,7 @@ impl World<'_> {
             let is_own = |table: &&cql_txn::Table| BASES.iter().any(|base| table.name.starts_with(base));
             let tables = || world.newest_schema().keyspaces[KEYSPACE].tables.values().filter(is_own);
             let divergent = || tables().find_map(|table| world.divergent_partition(table.id));
-            world.unfinished_programs().or_else(|| Some(("T-CONV", divergent()?)))
+            world.unfinished_programs().or_else(|| Some(("T-CONV", divergent().or_else(|| world.divergent_ledger())?)))
         });
         self.programs.builders.stop();
     }
@@ -280,6 +294,9 @@ impl World<'_> {
             return;
         }
         self.check_views_of_tables();
+        if self.programs.ledger.is_on() {
+            self.judge_ledger();
+        }
         let case = oracle::Case {
             catalog: &self.catalog(),
             first_schema: &Arc::clone(&self.founding().schema),

@@ -4,7 +4,7 @@ use super::super::World;
 use super::{ProgramEvent, Waiter};
 use crate::checker::Rng;
 use crate::cql::programs::{Attempt, Purpose};
-use cql_txn::program::{Awaited, BuildTask, Builder, TaskResult};
+use cql_txn::program::{Awaited, BuildTask, Builder, JobRights, TaskResult};
 use protocol::message::{KeysListed, RangeRead};
 use protocol::{ClientOutcome, Mutant, NoHooks, NodeId, NodeSet, NotApplied};
 use std::collections::BTreeMap;
@@ -90,6 +90,7 @@ impl World<'_> {
                 )
         };
         process.builder.set_rank(rank);
+        process.builder.set_job_rights(JobRights::Unchecked);
         let task = process.builder.poll(now.mono, &host.published, &is_enforced)?;
         builders.last_ticket += 1;
         process.task = Some(builders.last_ticket);

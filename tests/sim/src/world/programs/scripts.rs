@@ -184,6 +184,23 @@ fn a_commit_fails_if_a_row_has_changed_since_it_was_read() {
 }
 
 #[test]
+fn only_the_build_on_a_new_and_unused_table_gives_writers_no_grace() {
+    for (is_new, is_written) in [(true, false), (true, true), (false, false)] {
+        let mut scene = Scene::new(false, None);
+        scene.world.run_ddl(NodeId(1), "TRUNCATE lists.owners");
+        scene.world.run_until(scene.world.time + if is_new { 500 } else { 11_000 } * TICK);
+        if is_written {
+            scene.run("INSERT INTO owners (p, g) VALUES (0, 1)");
+        }
+        let began = scene.world.time;
+        scene.create(VIEW);
+        scene.await_build(VIEW, &Build::Copying { through: None, rows: 0 });
+        let ticks = (scene.world.time - began) / TICK;
+        assert_eq!(ticks < 300, is_new && !is_written, "{ticks}");
+    }
+}
+
+#[test]
 fn a_write_from_before_a_view_is_refused_after_its_build() {
     let mutants = [(Mutant::StaleWriterAdmitted, "T-VIEW"), (Mutant::BuildSkipsFence, "T-VIEW")];
     check(false, "stale writer refused", &mutants, |scene| {
