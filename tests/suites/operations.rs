@@ -186,6 +186,7 @@ python_tests! { capture_health = "tests.operations.test_capture_health.CaptureHe
 
 python_tests! { continuous_backup = "tests.operations.test_continuous_backup.ContinuousBackupTest":
     a_dropped_table_returns_as_it_was_a_second_before,
+    a_renamed_and_an_undropped_table,
     schema_roles_deletions_gaps_and_pruning,
 }
 

@@ -20,7 +20,7 @@ impl World<'_> {
         let Some(node) = self.any_running_member() else { return };
         let schema = Arc::clone(&self.host(node).published);
         // The tables of a mixed run and of programs have other columns, and clients of their own.
-        let is_own = |name: &str| !["q", "side"].contains(&name) && Keyspace::staged_by(name).is_none();
+        let is_own = |name: &str| !["q", "side", "jobs"].contains(&name) && Keyspace::staged_by(name).is_none();
         let tables = schema.tables().filter(|(keyspace, table)| is_own(&keyspace.name) && table.column("k").is_some());
         let tables = Vec::from_iter(tables.map(|(keyspace, table)| format!("{}.{}", keyspace.name, table.name)));
         for _ in 0..[1, 1, 3][self.capture().rng.index(3)] {
