@@ -6,7 +6,8 @@ use protocol::message::{KeysListed, ListKeys};
 use protocol::{Bytes, Key, Range, TableId};
 use std::collections::VecDeque;
 
-const LISTED_KEYS: u32 = 4096;
+/// A replica passes over all its keys in memory for each listing, so few large ones cost less.
+const LISTED_KEYS: u32 = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) struct Listing {
