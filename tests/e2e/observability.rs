@@ -14,13 +14,15 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 24] = [
+const TABLES: [&str; 26] = [
     "auth_caches",
     "blocked_by",
     "caches",
     "columns",
+    "dropped",
     "evidence",
     "health",
+    "jobs",
     "journal",
     "largest_partitions",
     "memory",
@@ -98,8 +100,10 @@ async fn tables_are_described_and_read(connection: &Connection) {
         let may_be_empty = [
             "auth_caches",
             "blocked_by",
+            "dropped",
             "evidence",
             "health",
+            "jobs",
             "largest_partitions",
             "mode_changes",
             "requests",

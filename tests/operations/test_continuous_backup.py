@@ -111,7 +111,7 @@ class ContinuousBackupTest(CaptureTest):
         self.await_coverage(nodes)
         self.box.run(*nodes.backup("restore", "b", "--table=k.b", "--as=k.late"))
         self.box.run(*nodes.backup("restore", "b", f"--until={before}", "--table=k.a", "--as=k.early"))
-        self.assertEqual(nodes.cql("SELECT w FROM k.late; SELECT v FROM k.early"), ["5000000001", "1"])
+        self.assertEqual(nodes.cql("SELECT w FROM k.late") + nodes.cql("SELECT v FROM k.early"), ["5000000001", "1"])
 
         nodes.cql("UNDROP TABLE k.gone")
         restore = nodes.backup("restore", "b", "--table=k.gone", "--as=k.copy")

@@ -39,6 +39,7 @@ class WaitsTest(OperationsTest):
                 CREATE TABLE {keyspace}.plain (k int PRIMARY KEY, v blob)""")
         # The schema does not say where the tables of a dropped keyspace were.
         nodes.cql(f"CREATE KEYSPACE gone {replication(3)}; CREATE TABLE gone.t (k int PRIMARY KEY); DROP KEYSPACE gone")
+        nodes.cql("PURGE KEYSPACE gone")
         session = self.connect(nodes)
         session.execute("INSERT INTO well.t (k, v, w) VALUES (1, 1, 1)")
         session.execute("INSERT INTO well.plain (k, v) VALUES (0, %s)", [bytes(TRUNCATED_BYTES)])
@@ -76,6 +77,7 @@ class WaitsTest(OperationsTest):
         change("DROP MATERIALIZED VIEW well.by_v")
         change("UPDATE well.t SET v = 2 WHERE k = 1")
         change("TRUNCATE well.plain")
+        change("PURGE TABLE well.plain")
 
         # A move that waits for the node has it fenced sooner than a test could fill the journals.
         with suppress(WriteTimeout):

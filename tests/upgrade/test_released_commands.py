@@ -69,7 +69,7 @@ class ReleasedCommands(unittest.TestCase):
         cluster = self.cluster
         for number, (statement, needed) in enumerate(STATEMENTS):
             # This makes a new snapshot of the schema, which is so large that the next statement is only logged.
-            columns = ", ".join(f"column_{column} int" for column in range(100 << number))
+            columns = ", ".join(f"column_{column} int" for column in range(min(100 << number, 999)))
             self.session.execute(f"CREATE TABLE k.wide_{number} (p int PRIMARY KEY, {columns})")
             self.session.execute(statement)
             options = ("--pace=100", "--config", cluster.config)
@@ -97,6 +97,9 @@ class ReleasedCommands(unittest.TestCase):
 
         # The full backup is still theirs, and only a segment has the change.
         follow(cluster, NEW, self.session)
+        if RELEASED_VERSION >= 6:
+            # The node would refuse their command before that reads a file.
+            self.session.execute("ALTER TABLE k.clock ALTER v DROP DEFAULT")
         restore = backups.command(cluster, "restore", "--table=k.clock", "--as=k.restored")
         done = cluster.run(OLD, *restore)
         self.assertEqual(done.returncode, 1)

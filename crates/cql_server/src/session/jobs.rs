@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep};
 const REASON_IS_HIDDEN: &str = "only a role with SELECT on its tables sees the reason";
 const JOB_GOES_ON: &str = "the job goes on in the background and may still fail; it has changed only some rows until \
                            accord.jobs shows that it is done";
-const CHECK_GOES_ON: &str = "new writes obey the constraint, but the stored rows are still being checked, and the \
-                             constraint is removed if one fails; follow that in accord.jobs";
+const CHECK_GOES_ON: &str = "the constraint is committed, but the stored rows are still being checked, and it is \
+                             removed if one fails; follow that in accord.jobs";
 const NOT_CANCELLED: &str =
     "the job may still change rows, until enough replicas are up; repeat the statement to wait on";
 
