@@ -35,7 +35,7 @@ class Accounts:
     def __init__(self, stack: ExitStack, args: argparse.Namespace, table: Table) -> None:
         self.cluster, self.rows = Cluster(Sandbox(stack, args.binary, timeout=None)), args.rows
         self.nodes = range(1, args.nodes + 1)
-        self.cluster.create(self.nodes)
+        self.cluster.create(self.nodes, f'[node]\nmemory_max = "{args.memory_max}"')
         self.cluster.start_nodes(*self.nodes)
         self.cluster.wait_healthy()
         asyncio.run(self.load(table))
@@ -105,6 +105,7 @@ def main() -> None:
     parser.add_argument("binary", type=Path)
     parser.add_argument("--rows", type=integer(2), default=1_000_000)
     parser.add_argument("--nodes", type=integer(1, 5), default=1, help="each with all rows; PostgreSQL has one")
+    parser.add_argument("--memory-max", default="4GiB", help="of each node")
     parser.add_argument("--rounds", type=integer(1), default=3)
     parser.add_argument("--kills", action="store_true", help="needs --nodes 3")
     args = parser.parse_args()
@@ -116,7 +117,7 @@ def main() -> None:
         if args.kills:
             kills = accounts.run_through_kills("killed")
             accounts.check(1)
-            print(f"The job has added {args.rows:,} through {kills} kills.")
+            print(f"The job has added {args.rows:,} through {kills} kills, in at most {accounts.resident_mib()} MiB.")
             return
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="accordd-jobs-"))) / "postgres"
         folder.mkdir()
