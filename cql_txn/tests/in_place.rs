@@ -29,9 +29,23 @@ fn a_filter_finds_null() {
 }
 
 #[test]
+fn a_habit_of_sql_works_or_gets_the_way_to_write_it() {
+    let mut world = World::with(TABLE, &["ALTER TABLE t ADD COLUMN c int", "ALTER TABLE t DROP COLUMN c"]);
+    assert_refused(
+        &mut world,
+        &[
+            ("SELECT * FROM t LIMIT 10 OFFSET 20", "next page"),
+            ("UPDATE t SET a = 1 WHERE k = 1 RETURNING a", "BEGIN TRANSACTION"),
+            ("INSERT INTO t (k) VALUES (1) ON CONFLICT DO NOTHING", "IF NOT EXISTS"),
+        ],
+    );
+}
+
+#[test]
 fn views_and_indexes_follow_new_names_and_types() {
     let mut world = World::with(TABLE, &[ROW, VIEW, "CREATE UNIQUE INDEX ON t (b)"]);
     let stale = world.prepare("UPDATE t SET a = -6 WHERE k = 1").unwrap().bind(&[], &world.schema()).unwrap();
+    let stale_read = world.prepare("SELECT a FROM t WHERE k = 1").unwrap().bind(&[], &world.schema()).unwrap();
     let writes = world.writes.len();
     world.ok("ALTER TABLE t RENAME COLUMN b TO name");
     world.ok("ALTER TABLE t ALTER COLUMN a TYPE bigint");
@@ -40,6 +54,7 @@ fn views_and_indexes_follow_new_names_and_types() {
     assert_eq!(world.rows_of("SELECT a FROM v WHERE name = 'x'"), [["-5"]]);
     world.run_bound(&stale).unwrap();
     world.ok("BEGIN TRANSACTION UPDATE u SET a += 5000000000 WHERE k = 1; COMMIT TRANSACTION");
+    assert!(matches!(world.run_bound(&stale_read).unwrap().outcome, cql_txn::Outcome::Rejected(_)));
     assert_eq!(world.rows_of("SELECT a FROM v WHERE name = 'x' AND a > 0 ALLOW FILTERING"), [["4999999994"]]);
     assert_refused(
         &mut world,

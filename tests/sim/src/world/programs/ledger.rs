@@ -11,7 +11,7 @@ use crate::checker::Rng;
 use crate::cql::programs::{Attempt, Purpose};
 use crate::options::Options;
 use cql_txn::program::{Guesser, Verdict};
-use cql_txn::{Bound, Error, Moment, Outcome, Schema, Table, decode_result, parse, prepare};
+use cql_txn::{Bound, Error, Moment, Outcome, Schema, Table, Type, decode_result, parse, prepare};
 use protocol::{ClientOutcome, ClusterVersion, NodeId, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +29,8 @@ pub(super) struct Write {
     row: (TableId, u64),
     /// What it adds to the list. `None` for an INSERT.
     mark: Option<i32>,
+    /// Whether it was bound after its count had become a bigint.
+    is_wide: bool,
     /// Present if the table has a view.
     guesser: Option<Box<Guesser>>,
 }
@@ -88,6 +90,10 @@ impl Ledger {
 
 fn count_of(table: &Table) -> &str {
     &table.columns.iter().find(|column| column.id == COUNT).expect("no statement drops it").name
+}
+
+fn is_wide(table: &Table) -> bool {
+    table.columns.iter().any(|column| column.id == COUNT && column.ty == Type::BigInt)
 }
 
 fn bases(schema: &Schema) -> impl Iterator<Item = &Table> {
@@ -152,7 +158,7 @@ impl World<'_> {
             let mut bound = bind(&text, schema, &self.ledger_moment(node)).expect(&text);
             let guesser = bound.program.take().map(|program| Box::new(Guesser::new(*program, schema.version, 64)));
             self.trace.say(self.time, || format!("** {text} at {node}"));
-            let write = Write { node, row: (table.id, key), mark, guesser };
+            let write = Write { node, row: (table.id, key), mark, is_wide: is_wide(table), guesser };
             if write.guesser.is_some() {
                 self.guess_ledger(write);
             } else {
@@ -183,6 +189,13 @@ impl World<'_> {
             return self.guess_ledger(write);
         }
         let outcome = decode_result(&result).expect("a known format").outcome;
+        let schema = Arc::clone(self.newest_schema());
+        let mut tables = schema.tables().chain(schema.retention.tables());
+        let is_outdated = !write.is_wide && tables.any(|(_, table)| table.id == write.row.0 && is_wide(table));
+        // A plan for the narrow type cannot hold a wider value, so it must fail where it meets one.
+        if is_outdated && matches!(&outcome, Outcome::Rejected(error) if error.message.contains("cannot be read")) {
+            return self.counters.add("ledger: narrow plan refused", 1);
+        }
         let Outcome::Rows(rows) = &outcome else {
             return self.ghost.violate("T-JOB", format!("a write to {:?} has given {outcome:?}", write.row));
         };
