@@ -244,3 +244,21 @@ fn only_the_rows_that_may_stay_do_so() {
         &[("UNDROP TABLE accounts", "version 7"), ("CREATE JOB j AS DELETE FROM t", "version 7")],
     );
 }
+
+#[test]
+fn the_name_of_a_table_returns_only_with_compatible_types() {
+    let mut world = World::with("CREATE TABLE t (k int PRIMARY KEY, v int)", &[]);
+    for (name, ty) in [("floats", "float"), ("gone", "float"), ("wider", "bigint")] {
+        world.ok(&format!("CREATE TABLE {name} (k int PRIMARY KEY, v {ty})"));
+    }
+    world.ok("DROP TABLE gone");
+    let misread = [("ALTER TABLE floats RENAME TO t", "type int"), ("UNDROP TABLE gone AS t", "type int")];
+    world.ok("ALTER TABLE t RENAME TO old");
+    assert_refused(&mut world, &misread);
+    world.ok("DROP TABLE old");
+    assert_refused(&mut world, &misread);
+    world.ok("ALTER TABLE wider RENAME TO t");
+    world.ok("DROP TABLE t");
+    world.ok("PURGE ALL");
+    world.ok("ALTER TABLE floats RENAME TO t");
+}

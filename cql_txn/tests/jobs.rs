@@ -227,3 +227,13 @@ fn the_values_of_a_dropped_column_leave_the_rows() {
     assert_eq!(column(&mut world, "SELECT a FROM t"), "0 100 101 200 201 202");
     assert_eq!(world.schema().jobs().count(), 0);
 }
+
+#[test]
+fn a_job_copies_a_number_of_zero_bytes() {
+    let mut world = filled(2, &["CREATE TABLE copy (p int, c int, a int, other int, PRIMARY KEY (p, c))"]);
+    world.ok("UPDATE t SET a = blobAsInt(0x) WHERE p = 1 AND c = 0");
+    world.build("CREATE JOB one AS INSERT INTO copy SELECT p, c, a FROM t");
+    world.build("CREATE JOB two AS UPDATE copy SET other = a");
+    let rows = world.rows_of("SELECT intAsBlob(a), intAsBlob(other) FROM copy WHERE p = 1");
+    assert_eq!(rows, [["0x", "0x"], ["0x00000065", "0x00000065"]]);
+}

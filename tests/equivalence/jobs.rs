@@ -39,7 +39,7 @@ async fn compare_table(cluster: &Cluster, shape: &Shape) -> Result<usize, String
     // A partition with only static values has no row.
     expected.retain(|row| row[keys - 1].is_some());
     let count = expected.len();
-    let mut expected = BTreeSet::from_iter(expected.into_iter().map(|row| without_empty_values(row, shape, keys)));
+    let mut expected = BTreeSet::from_iter(expected);
 
     cluster.run(UNBUNDLED_NODE, &format!("CREATE TABLE {copy}_old LIKE {source}")).await;
     run_job(
@@ -73,15 +73,6 @@ async fn compare_table(cluster: &Cluster, shape: &Shape) -> Result<usize, String
     run_job(cluster, &format!("{copy}_out"), &format!("DELETE FROM {copy} WHERE {} IS NOT NULL", regular[0])).await;
     expected.retain(|row| row[keys].is_none());
     check("", &expected).await.map(|()| count)
-}
-
-/// A job reads a number or similar value of zero bytes as null, as every reference in a transaction does.
-fn without_empty_values(mut row: Vec<Option<String>>, shape: &Shape, keys: usize) -> Vec<Option<String>> {
-    const TYPES: &str = "int bigint varint decimal float double boolean timestamp inet uuid timeuuid";
-    for (value, column) in row[keys..].iter_mut().zip(shape.columns.iter().filter(|column| !column.is_static)) {
-        value.take_if(|bytes| bytes.is_empty() && TYPES.split(' ').any(|name| name == column.ty().declaration()));
-    }
-    row
 }
 
 async fn run_job(cluster: &Cluster, name: &str, statement: &str) {

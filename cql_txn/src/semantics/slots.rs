@@ -27,6 +27,8 @@ pub(super) struct Slots<'p> {
     pub(super) list_offset: i32,
     /// See [`super::step::Expiries::columns`].
     pub(super) expiries: &'p [(u16, u64)],
+    /// Whether a reference copies an empty value to a whole column. Only a job does; a transaction writes null.
+    pub(super) copies_empty: bool,
 }
 
 impl<'p> Found<'p> {
@@ -82,7 +84,15 @@ impl<'p> Slots<'p> {
             take_slot(from, read).ok_or_else(|| Error::server("the data read is damaged"))
         });
         let slots = slots.collect::<Result<_, _>>()?;
-        Ok(Self { plan, slots, now: seconds_of(at), meter: Meter::new(false), list_offset: 0, expiries: &[] })
+        Ok(Self {
+            plan,
+            slots,
+            now: seconds_of(at),
+            meter: Meter::new(false),
+            list_offset: 0,
+            expiries: &[],
+            copies_empty: false,
+        })
     }
 
     /// Like [`Self::open`], for a plan whose only read has returned `data`.
@@ -95,6 +105,7 @@ impl<'p> Slots<'p> {
             meter: Meter::new(false),
             list_offset: 0,
             expiries: &[],
+            copies_empty: false,
         })
     }
 
@@ -106,7 +117,15 @@ impl<'p> Slots<'p> {
             .iter()
             .zip(data)
             .map(|(read, rows)| take_slot(&mut Reader(rows), read).unwrap_or_default());
-        Self { plan, slots: slots.collect(), now: seconds_of(at), meter, list_offset: 0, expiries: &[] }
+        Self {
+            plan,
+            slots: slots.collect(),
+            now: seconds_of(at),
+            meter,
+            list_offset: 0,
+            expiries: &[],
+            copies_empty: false,
+        }
     }
 
     /// The rows of a read, in the order in which it returned them.

@@ -31,6 +31,8 @@ struct Step<'s> {
     wrapped: Warnings,
     /// See [`Expiries::columns`].
     expiries: Vec<(u16, u64)>,
+    /// See [`Slots::copies_empty`].
+    copies_empty: bool,
 }
 
 /// Returns the statement's result, and its writes, which are not applied yet.
@@ -99,6 +101,7 @@ impl<'s> Step<'s> {
             data,
             wrapped: Warnings::default(),
             expiries: Vec::new(),
+            copies_empty: false,
         }
     }
 
@@ -296,6 +299,7 @@ impl<'s> Step<'s> {
         // Each element takes more than a byte, and the writes are limited to megabytes.
         slots.list_offset = working_set.written_bytes() as i32;
         slots.expiries = &self.expiries;
+        slots.copies_empty = self.copies_empty;
         let version = self.statement.plan.version & !crate::PLAN_CAPTURED;
         let execution = execute::run_on(
             &self.plan,

@@ -139,6 +139,11 @@ impl<'p> Building<'p> {
             // Computed values are filled in before the writes are built.
             Value::Null | Value::Computed(_) => None,
             Value::Bytes(bytes) => Some(bytes.clone()),
+            Value::Reference(at)
+                if self.slots.copies_empty && assigned.op == Op::Set && assigned.part == Part::Whole =>
+            {
+                self.slots.value(at)
+            }
             Value::Reference(at) => self.slots.operand(at),
         }
     }

@@ -73,7 +73,7 @@ impl<'s> EachRow<'s> {
         views_and_images: &ViewsAndImages,
         working_set: &mut WorkingSet,
     ) -> Result<Vec<(Key, Bytes)>, Failure> {
-        let mut step = Step::new(self.statement, self.plan.clone());
+        let mut step = Step { copies_empty: true, ..Step::new(self.statement, self.plan.clone()) };
         if let Some(expiries) = expiries {
             let now = seconds_of(working_set.at);
             for write in &mut step.plan.steps.writes {

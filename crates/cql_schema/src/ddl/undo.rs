@@ -174,6 +174,9 @@ impl Schema {
         self.retention.returned += retained.tables.len() as u64;
         if let Some(table) = table {
             let renamed = retained.with_only(&retained.tables[table], name);
+            if name != table && !is_taken {
+                self.check_name_reused(keyspace, &renamed.tables[name]).map_err(invalid)?;
+            }
             self.return_tables(keyspace, &renamed)?;
             return Ok(Change::of(ChangeKind::Created, keyspace, name));
         }
