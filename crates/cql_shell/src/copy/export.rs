@@ -4,11 +4,13 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use client::{Error, Page, RequestOptions, Response};
 use cql_value::Type;
 use encoding_rs::UTF_8;
 use tempfile::NamedTempFile;
+use tokio::sync::mpsc;
 
 use super::dialect::Escaping;
 use super::input::expand_home;
@@ -24,51 +26,44 @@ pub(super) async fn run(
     mut context: Context<'_>,
     statement: &CopyStatement,
     target: &Target,
-    options: &Options,
+    options: Options,
 ) -> Result<(), String> {
+    let options = Arc::new(options);
     // An open transaction decides itself which moment its statements see.
     let takes_snapshot = target.has_snapshots && options.wants_snapshot && context.transaction.is_closed();
-    let mut query = query(statement, target, options)?;
+    let mut query = query(statement, target, &options)?;
     if takes_snapshot && !target.is_snapshot_named {
         query += "\nUSING SNAPSHOT";
     }
-    let unwritable = |error: io::Error| format!("{}: {error}", statement.file.as_deref().unwrap_or("stdout"));
-    let mut output = Output::open(statement.file.as_deref()).map_err(unwritable)?;
-    let mut text = String::from(if options.writes_bom { "\u{feff}" } else { "" });
+    let name = statement.file.clone().unwrap_or_else(|| "stdout".to_owned());
+    let output = Output::open(statement.file.as_deref()).map_err(|error| format!("{name}: {error}"))?;
+    let (sender, pages) = mpsc::channel(1);
+    let writer = PageWriter { output, name: name.clone(), options: Arc::clone(&options) };
+    let writing = tokio::task::spawn_blocking(move || writer.run(pages));
     let mut progress = Progress::new("exported", options.report_interval);
     let mut state = None::<Vec<u8>>;
-    loop {
-        let response = fetch(&mut context, &query, state.as_deref(), options).await;
-        let response = response.map_err(|error| {
-            let is_of_snapshot =
-                takes_snapshot && error.server().is_some_and(|error| error.message.contains("snapshot"));
-            let remedy = if is_of_snapshot { "; WITH SNAPSHOT = false exports without one" } else { "" };
-            format!("the export failed after {} rows: {error}{remedy}", progress.rows)
-        })?;
-        let rows = response.rows().ok_or("the node answered without rows")?;
-        let types: Option<Vec<Type>> = rows.columns().iter().map(|column| value_type(&column.kind)).collect();
-        let types = types.ok_or("the result has a column of a custom type")?;
-        if state.is_none() && options.header != Some(false) {
-            put_header(&mut text, rows.columns().iter().map(|column| column.name.as_str()), options)?;
+    let fetched = loop {
+        let response = match fetch(&mut context, &query, state.as_deref(), &options).await {
+            Ok(response) => response,
+            Err(error) => break Err(error),
+        };
+        let rows = response.rows();
+        let count = rows.map_or(0, |rows| rows.len());
+        state = rows.and_then(|rows| rows.paging_state()).map(<[u8]>::to_vec);
+        progress.add(count);
+        // A writer that has stopped reports the reason below.
+        if sender.send(response).await.is_err() || state.is_none() {
+            break Ok(());
         }
-        for row in rows.iter() {
-            put_line(&mut text, types.iter().enumerate().map(|(at, ty)| (ty, row.bytes(at))), options)?;
-        }
-        let (bytes, encoding, _) = options.encoding.unwrap_or(UTF_8).encode(&text);
-        // An encoder also replaces characters without saying so: Shift_JIS writes a yen sign as a backslash.
-        if encoding.decode_without_bom_handling(&bytes).0 != text || options.is_ascii && !text.is_ascii() {
-            let name = if options.is_ascii { "ASCII" } else { encoding.name() };
-            return Err(format!("the table has characters that {name} lacks; leave ENCODING out"));
-        }
-        output.write(&bytes).map_err(unwritable)?;
-        text.clear();
-        progress.add(rows.len());
-        state = rows.paging_state().map(<[u8]>::to_vec);
-        if state.is_none() {
-            break;
-        }
-    }
-    output.finish().map_err(unwritable)?;
+    };
+    drop(sender);
+    let output = writing.await.map_err(|error| error.to_string())??;
+    fetched.map_err(|error| {
+        let is_of_snapshot = takes_snapshot && error.server().is_some_and(|error| error.message.contains("snapshot"));
+        let remedy = if is_of_snapshot { "; WITH SNAPSHOT = false exports without one" } else { "" };
+        format!("the export failed after {} rows: {error}{remedy}", progress.rows)
+    })?;
+    output.finish().map_err(|error| format!("{name}: {error}"))?;
     let caveat = match target.has_snapshots {
         false => "; the table is not transactional, so this is no snapshot",
         true if !takes_snapshot && !target.is_snapshot_named && context.transaction.is_closed() => {
@@ -78,6 +73,43 @@ pub(super) async fn run(
     };
     say(&(progress.summary() + caveat));
     Ok(())
+}
+
+/// Formats and writes one page while the next is fetched.
+struct PageWriter {
+    output: Output,
+    /// The name of the output in messages.
+    name: String,
+    options: Arc<Options>,
+}
+
+impl PageWriter {
+    /// Returns the output, which is not finished yet.
+    fn run(mut self, mut pages: mpsc::Receiver<Response>) -> Result<Output, String> {
+        let options = &*self.options;
+        let mut text = String::from(if options.writes_bom { "\u{feff}" } else { "" });
+        let mut needs_header = options.header != Some(false);
+        while let Some(response) = pages.blocking_recv() {
+            let rows = response.rows().ok_or("the node answered without rows")?;
+            let types: Option<Vec<Type>> = rows.columns().iter().map(|column| value_type(&column.kind)).collect();
+            let types = types.ok_or("the result has a column of a custom type")?;
+            if std::mem::take(&mut needs_header) {
+                put_header(&mut text, rows.columns().iter().map(|column| column.name.as_str()), options)?;
+            }
+            for row in rows.iter() {
+                put_line(&mut text, types.iter().enumerate().map(|(at, ty)| (ty, row.bytes(at))), options)?;
+            }
+            let (bytes, encoding, _) = options.encoding.unwrap_or(UTF_8).encode(&text);
+            // An encoder also replaces characters without saying so: Shift_JIS writes a yen sign as a backslash.
+            if encoding.decode_without_bom_handling(&bytes).0 != text || options.is_ascii && !text.is_ascii() {
+                let name = if options.is_ascii { "ASCII" } else { encoding.name() };
+                return Err(format!("the table has characters that {name} lacks; leave ENCODING out"));
+            }
+            self.output.write(&bytes).map_err(|error| format!("{}: {error}", self.name))?;
+            text.clear();
+        }
+        Ok(self.output)
+    }
 }
 
 fn query(statement: &CopyStatement, target: &Target, options: &Options) -> Result<String, String> {
@@ -164,7 +196,7 @@ fn put_line<'a>(
 
 enum Output {
     /// Standard output, a pipe, a device or the target of a link.
-    Stream(Box<dyn Write>),
+    Stream(Box<dyn Write + Send>),
     /// The file gets its name only when it is complete, so a failed export keeps an earlier one.
     Staged(NamedTempFile, PathBuf),
 }

@@ -81,7 +81,7 @@ pub(crate) async fn run(text: &str, context: Context<'_>) -> Result<(), String> 
         Source::Query(query) => Target::of_query(context.link, query).await?,
     };
     match statement.direction {
-        Direction::To => export::run(context, &statement, &target, &options).await,
+        Direction::To => export::run(context, &statement, &target, options).await,
         Direction::From => load::run(context, statement, target, options).await,
     }
 }
