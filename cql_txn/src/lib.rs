@@ -64,7 +64,7 @@ pub use once::{Once, REQUESTS_TABLE};
 pub use projection::Projection;
 pub use result::{Outcome, Partial, Rejection, TxnResult, decode_result};
 pub use row::json::{ChangeJson, members_of};
-pub use scan::{CELL_BYTES, HeldValues, Isolation, PAGE_BYTES, Page, Paging, Row, Scan, ScanStep, Scanned};
+pub use scan::{CELL_BYTES, HeldValues, Isolation, PAGE_BYTES, Page, PageRows, Paging, Row, Scan, ScanStep, Scanned};
 #[cfg(feature = "mutants")]
 pub use semantics::MutantSemantics;
 pub use semantics::growth::{Growth, assigned_column};

@@ -5,7 +5,7 @@ mod rejection;
 pub(crate) mod run;
 
 pub use partial::Partial;
-pub(crate) use partial::Portion;
+pub(crate) use partial::{Portion, PortionRow};
 pub use rejection::Rejection;
 pub(crate) use rejection::refusal_of_size;
 

@@ -11,6 +11,7 @@ mod gather;
 mod isolation;
 mod pace;
 mod page;
+mod page_rows;
 mod range;
 mod ranges;
 mod start;
@@ -20,14 +21,15 @@ pub(crate) use access::Access;
 pub(crate) use combine::{Combined, Running, Summed};
 pub use isolation::Isolation;
 pub use page::{Page, Paging};
+pub use page_rows::PageRows;
 pub(crate) use start::Partitions;
 pub use values::HeldValues;
 
 use crate::bind::{Bound, Prepared};
 use crate::overflow::{self, Warnings};
 use crate::plan::PageLimit;
-use crate::projection::{Projection, size_of};
-use crate::result::{Outcome, Partial, Portion, response_size};
+use crate::projection::Projection;
+use crate::result::{Outcome, Partial, Portion, PortionRow, response_size};
 use crate::template::{PLAN_BYTES_MAX, PageRead};
 use access::Choice;
 use cql_schema::{Schema, Storage};
@@ -84,7 +86,7 @@ pub enum ScanStep {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scanned {
     /// The rows in result order.
-    pub rows: Vec<Row>,
+    pub rows: PageRows,
     /// The paging state, if there may be more rows.
     pub next: Option<Vec<u8>>,
     /// For the client: the overflows in the statement's constants, and in the selectors and sums of this page.
@@ -123,9 +125,7 @@ pub struct Scan {
     page_size: Option<u32>,
     /// The page ends before its rows exceed this size.
     page_bytes: Option<usize>,
-    rows: Vec<Row>,
-    /// The size of `rows` in a response.
-    bytes: usize,
+    rows: PageRows,
     /// Whether the next row did not fit `page_bytes`.
     is_byte_bound: bool,
     pace: Pace,
@@ -160,17 +160,17 @@ impl Scan {
 
     /// About the memory of the rows and keys that the scan holds.
     pub fn memory(&self) -> usize {
-        let of_key = |key: &Key| std::mem::size_of::<Key>() + key.partition.len();
-        let cells = self.rows.first().map_or(0, |row| row.len() * self.rows.len());
+        let of_key = |key: &Key| size_of::<Key>() + key.partition.len();
         let ready = self.ready.iter().map(|(key, portion)| of_key(key) + portion.rows.len());
         let found = self.ranges.found.iter().map(|found| match found {
             Found::Rows(key, portion) | Found::Groups(key, portion) | Found::Rest(key, portion) => {
                 of_key(key) + portion.rows.len()
             }
-            Found::Aggregates(_) | Found::Unread => std::mem::size_of::<Found>(),
+            Found::Aggregates(_) | Found::Unread => size_of::<Found>(),
         });
         let keys = self.keys.len() * self.keys.front().map_or(0, of_key);
-        self.size() + cells * CELL_BYTES + keys + ready.chain(found).sum::<usize>()
+        let gathered = self.projection.as_ref().map_or(0, Projection::gathered_bytes);
+        self.rows.memory() + gathered + keys + ready.chain(found).sum::<usize>()
     }
 
     /// Takes the warnings so far, which a whole result of [`ScanStep::Attempt`] would lack.
@@ -270,7 +270,10 @@ impl Scan {
     ) -> PageRead<'r> {
         let budget = match self.combined.is_some() || self.gathers() || prepared.template().has_filters() {
             true => self.pace.search_budget(self.wanted(), concurrent),
-            false => Pace::budget(self.page_bytes.map_or(usize::MAX, |max| max.saturating_sub(self.bytes)), concurrent),
+            false => Pace::budget(
+                self.page_bytes.map_or(usize::MAX, |max| max.saturating_sub(self.rows.encoded().len())),
+                concurrent,
+            ),
         };
         let budget = budget.min(budget_max);
         let page = PageLimit {
@@ -382,25 +385,33 @@ impl Scan {
         for row in portion.rows() {
             if let Some(combined) = &mut self.combined {
                 combined.take_row(row.values())?;
-            } else {
-                let values = match (self.wanted(), &mut self.projection) {
-                    (1.., Some(projection)) => projection.output(&row.values().collect::<Vec<_>>(), &[])?.1,
-                    _ => row.values().map(|value| value.map(<[u8]>::to_vec)).collect(),
-                };
-                let bytes = self.bytes + size_of(&values);
-                self.is_byte_bound |= !self.rows.is_empty() && self.page_bytes.is_some_and(|max| bytes > max);
-                if self.wanted() == 0 {
-                    let Some(last) = last else { return Ok(()) };
-                    resume = Some(last);
-                    break;
-                }
-                self.push(values);
+            } else if !self.take_row(row)? {
+                let Some(last) = last else { return Ok(()) };
+                resume = Some(last);
+                break;
             }
             (last, left) = (Some(row.clustering), left.map(|left| left.saturating_sub(1)));
         }
         let inside = |clustering: &[u8]| Inside { clustering: clustering.to_vec(), left: left.unwrap_or(u32::MAX) };
         self.position = Some(Position { key: key.clone(), inside: resume.filter(|_| left != Some(0)).map(inside) });
         Ok(())
+    }
+
+    /// Adds `row` to the page. Returns false if the page is full.
+    fn take_row(&mut self, row: PortionRow<'_>) -> Result<bool, Error> {
+        if self.wanted() == 0 {
+            return Ok(false);
+        }
+        let fits = match &mut self.projection {
+            Some(projection) => {
+                let (_, values) = projection.output(&row.values().collect::<Vec<_>>(), &[])?;
+                self.rows.push(values.iter().map(Option::as_deref), self.page_bytes)
+            }
+            None => self.rows.push(row.values(), self.page_bytes),
+        };
+        self.is_byte_bound = !fits;
+        self.left = self.left.map(|left| left - u32::from(fits));
+        Ok(fits)
     }
 
     fn inside(&self) -> Option<&Inside> {
@@ -429,12 +440,11 @@ impl Scan {
 
     /// The bytes found so far, as the limit on a result counts them: with length prefixes only for named partitions.
     pub fn size(&self) -> usize {
-        let cells = self.rows.first().map_or(0, |row| row.len() * self.rows.len());
         let held = self.projection.as_ref().map_or(0, Projection::gathered_bytes);
         held + if self.choice.access == Access::Partitions {
-            self.bytes
+            self.rows.encoded().len()
         } else {
-            self.bytes - cells * response_size(None)
+            self.rows.value_bytes()
         }
     }
 

@@ -1,10 +1,18 @@
 //! Drives the paging state machine against a single replica.
 
 use crate::world::World;
-use cql_txn::{CqlSemantics, Error, Outcome, PAGE_BYTES, Page, Paging, Row, ScanStep, Scanned, TxnResult, Value};
+use cql_txn::{CqlSemantics, Error, Outcome, PAGE_BYTES, Page, Paging, Row, ScanStep, TxnResult, Value};
 use proptest::prelude::*;
 use protocol::message::{KeysListed, ListKeys, RangePart, RangeRead};
 use protocol::{Blob, ClusterVersion, Key, Semantics};
+
+/// A [`cql_txn::Scanned`] with decoded rows.
+#[derive(PartialEq, Debug)]
+pub(crate) struct Scanned {
+    pub(crate) rows: Vec<Row>,
+    pub(crate) next: Option<Vec<u8>>,
+    pub(crate) warnings: Vec<String>,
+}
 
 const EVERY: i64 = -1;
 
@@ -85,7 +93,10 @@ impl Pager {
                         scan.read(self.world.run_bound(&bound)?.outcome)?;
                     }
                 }
-                ScanStep::Done => return Ok(scan.finish(&prepared, text)),
+                ScanStep::Done => {
+                    let page = scan.finish(&prepared, text);
+                    return Ok(Scanned { rows: page.rows.decode(), next: page.next, warnings: page.warnings });
+                }
             }
         }
     }

@@ -91,13 +91,13 @@ impl Scan {
 
     fn push_group(&mut self, row: Row) {
         // The next group cannot be read ahead of the page, so it is taken to be as large as this one.
-        self.is_byte_bound |= self.page_bytes.is_some_and(|max| self.bytes + 2 * size_of(&row) > max);
+        self.is_byte_bound |= self.page_bytes.is_some_and(|max| self.rows.encoded().len() + 2 * size_of(&row) > max);
         self.push(row);
     }
 
     pub(super) fn push(&mut self, row: Row) {
-        (self.bytes, self.left) = (self.bytes + size_of(&row), self.left.map(|left| left - 1));
-        self.rows.push(row);
+        self.left = self.left.map(|left| left - 1);
+        self.rows.push(row.iter().map(Option::as_deref), None);
     }
 
     /// Moves the rows that were held back to the page, once all have been read.

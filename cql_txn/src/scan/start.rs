@@ -5,7 +5,7 @@ use super::combine::Combined;
 use super::pace::Pace;
 use super::page::{self, Paging, PagingState, Position};
 use super::ranges::Ranges;
-use super::{HeldValues, PAGE_BYTES, Scan, WHOLE_READ_BYTES, range};
+use super::{HeldValues, PAGE_BYTES, PageRows, Scan, WHOLE_READ_BYTES, range};
 use crate::bind::Prepared;
 use crate::expr::Moment;
 use crate::template::{PLAN_BYTES_MAX, Value};
@@ -160,8 +160,7 @@ impl Prepared {
             projection,
             page_size,
             page_bytes,
-            rows: Vec::new(),
-            bytes: 0,
+            rows: PageRows::default(),
             is_byte_bound: false,
             pace: Pace::default(),
             combined,

@@ -11,7 +11,7 @@ use crate::limits::holding::Holding;
 use crate::limits::reservation::Origin;
 use crate::payload::{RequestOptions, Trace};
 use crate::requests::Running;
-use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_void};
+use crate::response::{Metadata, SchemaChange, put_page, put_rows, put_scanned, put_void};
 use crate::security::Concealment;
 use crate::server::Server;
 use crate::session::LOST_STATE;
@@ -333,7 +333,7 @@ impl Reply {
             self.trace = Trace::of_range(self.asked);
         }
         let next = self.paging_state(page.next);
-        self.send(|body| put_page(body, columns, metadata, &page.rows, next.as_deref()));
+        self.send(|body| put_scanned(body, columns, metadata, &page.rows, next.as_deref()));
     }
 
     fn paging_state(&self, of_scan: Option<Vec<u8>>) -> Option<Vec<u8>> {

@@ -117,12 +117,28 @@ pub(crate) fn put_page(
     rows: &[Vec<Cell>],
     next: Option<&[u8]>,
 ) {
-    out.put_i32(KIND_ROWS);
-    columns.put(out, metadata, next);
-    out.put_i32(rows.len() as i32);
+    put_rows_head(out, columns, metadata, rows.len(), next);
     for cell in rows.iter().flatten() {
         out.put_bytes(cell.as_deref());
     }
+}
+
+/// Like [`put_page`], for the rows of a scan.
+pub(crate) fn put_scanned(
+    out: &mut Vec<u8>,
+    columns: &Columns,
+    metadata: Metadata,
+    rows: &cql_txn::PageRows,
+    next: Option<&[u8]>,
+) {
+    put_rows_head(out, columns, metadata, rows.len(), next);
+    out.extend_from_slice(rows.encoded());
+}
+
+fn put_rows_head(out: &mut Vec<u8>, columns: &Columns, metadata: Metadata, rows: usize, next: Option<&[u8]>) {
+    out.put_i32(KIND_ROWS);
+    columns.put(out, metadata, next);
+    out.put_i32(rows as i32);
 }
 
 /// The contents of the response to PREPARE.

@@ -50,7 +50,7 @@ pub(crate) async fn rows(
     let ticket = reply.running.ticket;
     let steps = std::pin::pin!(run_separately(server, statement, reply, scan, None));
     match server.requests().unless_stopped(ticket, steps).await?? {
-        Found::Page(page) => Ok(page.rows),
+        Found::Page(page) => Ok(page.rows.decode()),
         Found::Whole(_) => Err(Error::Server("internal error: a scan of a whole table ran as one transaction".into())),
     }
 }

@@ -197,7 +197,7 @@ impl Cluster {
             let page = scan.finish(&prepared, text);
             let number =
                 |value: Option<Vec<u8>>| value.unwrap().iter().fold(0, |all, byte| all << 8 | i64::from(*byte));
-            rows.extend(page.rows.into_iter().map(|row| row.into_iter().map(number).collect()));
+            rows.extend(page.rows.decode().into_iter().map(|row| row.into_iter().map(number).collect()));
             state = page.next;
             if state.is_none() {
                 return rows;

@@ -228,7 +228,7 @@ impl Plan {
                 }
                 ScanStep::Done => {
                     let page = scan.finish(prepared, text);
-                    let result = TxnResult { warnings: page.warnings, ..Outcome::Rows(page.rows).into() };
+                    let result = TxnResult { warnings: page.warnings, ..Outcome::Rows(page.rows.decode()).into() };
                     return self.response(result, page.next);
                 }
             }

@@ -92,7 +92,7 @@ impl Tables {
                 Ok(ScanStep::Read(reads)) => scan.unread = reads.into(),
                 Ok(ScanStep::Done) => {
                     let page = self.planner.finish(scan.statement, scan.page.clone());
-                    scan.rows.extend(page.rows);
+                    scan.rows.extend(page.rows.decode());
                     let Some(state) = page.next else { return self.finish_scan(session, &scan) };
                     self.report.add("further pages of scans", 1);
                     scan.page = self.planner.page(scan.statement, Some(&state));
