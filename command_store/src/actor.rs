@@ -287,7 +287,11 @@ impl<L: Log> Runner<L> {
                     self.held.push_back(HeldReply { after, reply })
                 }
             }
-            Effect::QueryRows(query) => self.answers.extend(self.rows.query(query).map(StoreInput::Rows)),
+            Effect::QueryRows(query) => match self.rows.query(query) {
+                Some(Ok(answer)) => self.answers.push(StoreInput::Rows(answer)),
+                Some(Err(error)) => self.check(Err(error.fatal_message())),
+                None => {}
+            },
             Effect::WriteRows { at, writes } => self.write(at, &writes),
             Effect::Load { txn_id } => self.loads.push(txn_id),
             Effect::ProgressCheck(progress_check) => self.progress_checks.push(progress_check),

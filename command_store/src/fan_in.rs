@@ -153,6 +153,7 @@ fn merge(one: ReplyVerb, other: ReplyVerb) -> ReplyVerb {
             ReplyVerb::InvalidateReply(merge_invalidate(a, b))
         }
         (ReplyVerb::KeysListed(a), ReplyVerb::KeysListed(b)) => ReplyVerb::KeysListed(a.join(b)),
+        (ReplyVerb::ListedWithDeps(a), ReplyVerb::ListedWithDeps(b)) => ReplyVerb::ListedWithDeps(a.join(b)),
         (ReplyVerb::EphemeralReadDeps(a), ReplyVerb::EphemeralReadDeps(b)) => ReplyVerb::EphemeralReadDeps(a.join(b)),
         (ReplyVerb::RangeDeps(a), ReplyVerb::RangeDeps(b)) => ReplyVerb::RangeDeps(a.join(b)),
         (ReplyVerb::RangeRead(a), ReplyVerb::RangeRead(b)) => ReplyVerb::RangeRead(a.join(b)),

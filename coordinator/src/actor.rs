@@ -70,11 +70,11 @@ impl RequestQueue {
     }
 
     /// Queues a key listing. The return value is as for [`RequestQueue::submit`].
-    pub fn list(&self, list: ListKeys, body: Option<Blob>, listed: Listed) -> bool {
+    pub fn list(&self, list: ListKeys, body: Option<Blob>, names_deps: bool, listed: Listed) -> bool {
         let mut request_queue = self.inner.borrow_mut();
         let request = request_queue.next();
         request_queue.listings.insert(request, listed);
-        request_queue.begins.push(CoordinatorInput::List { request, list, body });
+        request_queue.begins.push(CoordinatorInput::List { request, list, body, names_deps });
         request_queue.begins.len() == 1
     }
 

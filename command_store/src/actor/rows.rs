@@ -38,8 +38,8 @@ impl StoreRows {
         Self { rows, runner, new_jobs: Vec::new(), unfinished: 0, has_written: true, reads: BTreeMap::new() }
     }
 
-    /// Returns the answer if the cache has it.
-    pub(super) fn query(&mut self, query: RowQuery) -> Option<RowAnswer> {
+    /// Returns the answer if it needs no disk.
+    pub(super) fn query(&mut self, query: RowQuery) -> Option<Result<RowAnswer, Error>> {
         let mut is_optional = !matches!(&query, RowQuery::Pinned(_, query) if !matches!(query, PinQuery::Read(..)));
         if let RowQuery::Read { id, keys, .. } = &query {
             for key in keys {
@@ -55,8 +55,11 @@ impl StoreRows {
             RowQuery::Read { .. } | RowQuery::Range { .. } | RowQuery::List { .. } | RowQuery::Pinned(..)
         );
         match self.rows.start(query, || self.runner.snapshot()) {
-            Started::Answered(answer) => return Some(answer),
+            Started::Answered(answer) => return Some(Ok(answer)),
             Started::Job(mut job) => {
+                if let Some(result) = job.run_cached() {
+                    return Some(self.finish(result));
+                }
                 if is_optional && is_of_client {
                     job.skip_after(WAIT_MAX);
                 }
@@ -65,6 +68,13 @@ impl StoreRows {
         }
         self.unfinished += 1;
         None
+    }
+
+    fn finish(&mut self, result: JobResult) -> Result<RowAnswer, Error> {
+        if let Some((table, count)) = result.scanned {
+            *self.reads.entry(table).or_default() += count;
+        }
+        self.rows.finish(result)
     }
 }
 
@@ -106,13 +116,10 @@ impl<L: Log> Handler<Tell<Vec<JobResult>>> for CommandStoreActor<L> {
 
     fn handle(&mut self, Tell(results): Tell<Vec<JobResult>>, ctx: &mut Context<Self>) {
         self.0.borrow_mut().rows.unfinished -= results.len();
-        for (table, count) in results.iter().filter_map(|result| result.scanned) {
-            *self.0.borrow_mut().rows.reads.entry(table).or_default() += count;
-        }
         let mut inbox = Vec::with_capacity(results.len());
         for result in results {
             let runner = &mut *self.0.borrow_mut();
-            match runner.rows.rows.finish(result) {
+            match runner.rows.finish(result) {
                 Ok(answer) => inbox.push(StoreInput::Rows(answer)),
                 Err(Error::Skipped(Some(read))) => runner.machine.on_query_dropped(read),
                 Err(Error::Skipped(None)) => {}

@@ -20,7 +20,7 @@ impl<H: Hooks> CommandStore<H> {
     /// The `most` partitions with the most transactions that began at or after `since`, the busiest first.
     pub fn hot_keys(&self, since: Hlc, most: usize) -> Vec<HotKey> {
         let mut top = BinaryHeap::with_capacity(most + 1);
-        for (key, cfk) in &self.keys {
+        for (key, cfk) in self.keys.iter() {
             let count = cfk.entries().len() - cfk.entries().partition_point(|entry| entry.id.hlc() < since);
             if count > 0 && (top.len() < most || top.peek().is_some_and(|Reverse(least)| (count, key) > *least)) {
                 top.push(Reverse((count, key)));

@@ -16,13 +16,18 @@ impl ReplyTo {
 impl<H: Hooks> CommandStore<H> {
     /// Lists the keys that have rows or entries. An unapplied write has only an entry, and a garbage-collected one only
     /// rows, so both must be taken at the same instant.
-    pub(super) fn on_list_keys(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, list: ListKeys) {
+    pub(super) fn on_list_keys(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, list: ListKeys, names_deps: bool) {
         let known = match list.index {
             // An index lists the applied writes that match, so only the others must be added.
             Some(_) => KeysListed::of(self.keys_with_pending_writes(&list).into_iter(), &list),
-            None => KeysListed::of(self.keys.keys(), &list),
+            None => self.recent_keys(&list),
         };
-        turn.out.push(Effect::QueryRows(RowQuery::List { requester: reply_to.requester(), list, known }));
+        turn.out.push(Effect::QueryRows(RowQuery::List { requester: reply_to.requester(), list, known, names_deps }));
+    }
+
+    /// The first page of the keys whose transactions are not garbage-collected.
+    pub(super) fn recent_keys(&self, list: &ListKeys) -> KeysListed {
+        KeysListed::of(self.keys.first_of(list, |_| true).map(|(key, _)| key), list)
     }
 
     /// Those keys of `list` at which a write is neither applied nor invalidated. They are found through the unfinished

@@ -63,9 +63,9 @@ use ephemeral::EphemeralReads;
 use load::Loading;
 use protocol::message::{InformDurable, Reply, ReplyVerb, Request, SnapshotLoss, Unavailable, Verb};
 use protocol::{
-    Ballot, BatchNumber, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, KeyMap, Machine, Micros, Mutant, NodeClock,
-    NodeId, Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, Size, StoreId, Suspicions, Ticket,
-    Topology, TxnId, TxnKind, paranoid,
+    Ballot, BatchNumber, Command, Effect, Effects, Hlc, Hooks, Inbox, Key, ListableMap, Machine, Micros, Mutant,
+    NodeClock, NodeId, Now, Participants, Propagate, Requester, RowAnswer, Scope, Semantics, Size, StoreId, Suspicions,
+    Ticket, Topology, TxnId, TxnKind, paranoid,
 };
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -204,7 +204,7 @@ pub struct CommandStore<H> {
     commands: FxHashMap<TxnId, Tracked>,
     /// The empty command that stands in for an unknown transaction.
     unknown: Command,
-    keys: KeyMap<CommandsForKey>,
+    keys: ListableMap<CommandsForKey>,
     /// The keys at which each transaction was first seen as a dependency. They may lie outside its known scope.
     transitive_keys: BTreeMap<TxnId, SmallVec<Key, 2>>,
     /// Unblocked transactions that are waiting to be read or applied.
@@ -263,7 +263,7 @@ impl<H: Hooks> CommandStore<H> {
             hooks,
             commands: FxHashMap::default(),
             unknown: Command::default(),
-            keys: KeyMap::default(),
+            keys: ListableMap::default(),
             transitive_keys: BTreeMap::new(),
             runnable: VecDeque::new(),
             late_outcomes: VecDeque::new(),
@@ -361,7 +361,11 @@ impl<H: Hooks> CommandStore<H> {
             }
             StoreInput::Rows(RowAnswer::Data { id, data }) => self.on_data(turn, id.txn_id, data),
             StoreInput::Rows(RowAnswer::Reply { requester: Requester { node, ticket, txn_id }, verb }) => {
-                self.answer(turn, ReplyTo { from: node, ticket, txn_id, ballot: Ballot::ZERO }, verb, false);
+                let reply_to = ReplyTo { from: node, ticket, txn_id, ballot: Ballot::ZERO };
+                match verb {
+                    ReplyVerb::ListedWithDeps(reply) => self.name_listed_writes(turn, reply_to, reply.listed),
+                    verb => self.answer(turn, reply_to, verb, false),
+                }
             }
             StoreInput::Rows(RowAnswer::Done) => {}
             StoreInput::EvictSnapshots => {
@@ -438,7 +442,8 @@ impl<H: Hooks> CommandStore<H> {
             Verb::Withdraw(withdraw) => self.on_withdraw(turn, reply_to, scope, withdraw),
             Verb::GetEphemeralReadDeps(get) => self.on_get_ephemeral_read_deps(turn, reply_to, &scope, get),
             Verb::ReadEphemeral(read) => self.on_read_ephemeral(turn, reply_to, &scope, read),
-            Verb::ListKeys(list) => self.on_list_keys(turn, reply_to, list),
+            Verb::ListKeys(list) => self.on_list_keys(turn, reply_to, list, false),
+            Verb::ListWithDeps(list) => self.on_list_keys(turn, reply_to, *list.0, true),
             Verb::GetRangeDeps(get) => self.on_get_range_deps(turn, reply_to, get),
             Verb::ReadRange(read) => self.on_read_range(turn, reply_to, read),
             Verb::FetchEntries(fetch) => self.on_fetch_entries(turn, reply_to, fetch),

@@ -109,9 +109,14 @@ impl<H: Hooks> CommandStore<H> {
             Verb::GetRangeDeps(get) if self.drain.dropped.contains(get.list.table) => {
                 return Some("the table has been dropped");
             }
+            Verb::ListWithDeps(list) if self.drain.dropped.contains(list.0.table) => {
+                return Some("the table has been dropped");
+            }
             Verb::GetEphemeralReadDeps(_) | Verb::ReadEphemeral(_) => topology.is_outdated(epoch, keys),
             Verb::Settle(settle) if settle.ranges.is_empty() => false,
-            Verb::ListKeys(_) | Verb::GetRangeDeps(_) | Verb::Close(_) | Verb::Settle(_) => epoch < topology.reshaped(),
+            Verb::ListKeys(_) | Verb::ListWithDeps(_) | Verb::GetRangeDeps(_) | Verb::Close(_) | Verb::Settle(_) => {
+                epoch < topology.reshaped()
+            }
             Verb::ReadRange(read) => {
                 epoch < topology.reshaped() || !read.ranges.iter().all(|range| self.serves(*range))
             }
@@ -282,7 +287,7 @@ impl<H: Hooks> CommandStore<H> {
         let topology = Arc::clone(&self.config.topology);
         let node = self.config.node;
         let is_held = |key: &Key| topology.shard_of(key.routing).is_some_and(|shard| shard.has_voter(node));
-        self.keys.retain(|key, _| is_held(key));
+        self.keys.retain(is_held);
         self.lingering.retain(|_, keys| {
             keys.retain(|key| is_held(key));
             !keys.is_empty()
@@ -316,7 +321,7 @@ impl<H: Hooks> CommandStore<H> {
     /// A transaction that spans a blocked shard can stop any GC watermark, so compaction must know the transactions one by
     /// one. `enter` adds the later ones.
     fn list_all_as_lingering(&mut self) {
-        for (key, cfk) in &self.keys {
+        for (key, cfk) in self.keys.iter() {
             for entry in cfk.entries() {
                 self.lingering.entry(entry.id).or_default().insert(key.clone());
             }

@@ -332,7 +332,7 @@ impl<H: Hooks> CommandStore<H> {
         let recent = match scope {
             _ if self.min_gc_before() >= at => return SnapshotReply::Named(RangeDeps::default()),
             SnapshotScope::Keys(keys) => KeysListed { keys, is_all: true },
-            SnapshotScope::Range(list) => KeysListed::of(self.keys.keys(), &list),
+            SnapshotScope::Range(list) => self.recent_keys(&list),
         };
         let through = recent.keys.last().filter(|_| !recent.is_all).cloned();
         let bound = first_time_at(at);

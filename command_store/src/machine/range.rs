@@ -2,24 +2,35 @@
 
 use super::ephemeral::is_in_later_second;
 use super::{CommandStore, ReplyTo, Turn};
-use protocol::message::{GetRangeDeps, KeysListed, RangeDeps, ReadRange, ReplyVerb};
-use protocol::{DepSet, Deps, Effect, Hooks, Key, Mutant, RowQuery, Timestamp};
+use protocol::message::{GetRangeDeps, KeysListed, ListedWithDeps, RangeDeps, ReadRange, ReplyVerb};
+use protocol::{DepSet, Deps, Effect, Hooks, Key, Mutant, RowQuery, Timestamp, TxnId};
 
 impl<H: Hooks> CommandStore<H> {
     /// A garbage-collected write is left out. Every replica has applied it, and the reader reads after this reply.
-    pub(super) fn on_get_range_deps(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, get: GetRangeDeps) {
-        let recent = if get.keys.is_empty() {
-            KeysListed::of(self.keys.keys(), &get.list)
-        } else {
-            KeysListed { keys: get.keys, is_all: true }
-        };
-        let through = recent.keys.last().filter(|_| !recent.is_all).cloned();
-        let writes_at = |key: Key| {
+    fn recent_writes_at(&self, read: TxnId, keys: &[Key]) -> Deps {
+        let at_key = |key: &Key| {
             // A write with a higher id may have been acknowledged before the read began, because clocks differ.
-            let deps = self.keys.get(&key)?.conflicts(reply_to.txn_id, Timestamp::MAX, self.config.elide).deps;
-            (!deps.is_empty()).then_some((key, deps))
+            let deps = self.keys.get(key)?.conflicts(read, Timestamp::MAX, self.config.elide).deps;
+            (!deps.is_empty()).then(|| (key.clone(), deps))
         };
-        let deps = Deps::from_sets(recent.keys.into_iter().filter_map(writes_at));
+        Deps::from_sets(keys.iter().filter_map(at_key))
+    }
+
+    /// Answers [`protocol::message::ListWithDeps`] once the rows have listed their keys.
+    pub(super) fn name_listed_writes(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, listed: KeysListed) {
+        // The store may have given up keys, with their writes, since the request arrived.
+        if reply_to.txn_id.epoch() < self.config.topology.reshaped() {
+            return self.refuse(turn, reply_to, "the topology has changed");
+        }
+        let deps = self.recent_writes_at(reply_to.txn_id, &listed.keys);
+        self.answer(turn, reply_to, ReplyVerb::ListedWithDeps(ListedWithDeps { listed, deps }), false);
+    }
+
+    pub(super) fn on_get_range_deps(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, get: GetRangeDeps) {
+        let recent =
+            if get.keys.is_empty() { self.recent_keys(&get.list) } else { KeysListed { keys: get.keys, is_all: true } };
+        let through = recent.keys.last().filter(|_| !recent.is_all).cloned();
+        let deps = self.recent_writes_at(reply_to.txn_id, &recent.keys);
         self.answer(turn, reply_to, ReplyVerb::RangeDeps(RangeDeps { deps, through }), false);
     }
 

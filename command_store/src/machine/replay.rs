@@ -160,7 +160,7 @@ impl<H: Hooks> CommandStore<H> {
         let Some(at) = diff.execute_at else { return };
         for key in self.keys_of(id) {
             if at.hlc() >= self.watermarks.gc_before_at(&key) {
-                self.keys.entry(key).or_default().raise_max_conflict(at);
+                self.keys.get_or_default(key).raise_max_conflict(at);
             }
         }
     }

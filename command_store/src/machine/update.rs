@@ -203,7 +203,7 @@ impl<H: Hooks> CommandStore<H> {
         let Some(shard) = topology.shard_index(key.routing) else { return (Vec::new(), true) };
         let cfk = match self.keys.get_mut(key) {
             Some(cfk) => cfk,
-            None => self.keys.entry(key.clone()).or_default(),
+            None => self.keys.get_or_default(key.clone()),
         };
         if let Some(at) = execute_at {
             cfk.raise_max_conflict(at);
@@ -239,7 +239,7 @@ impl<H: Hooks> CommandStore<H> {
         if !self.owns(id, key) || self.watermarks.is_below_gc(id, key) {
             return false;
         }
-        if !self.keys.entry(key.clone()).or_default().add_transitive(id) {
+        if !self.keys.get_or_default(key.clone()).add_transitive(id) {
             return false;
         }
         self.ledger.change(shard, key, id, None, Some(GcState::Open));

@@ -65,7 +65,7 @@ pub struct CoordinatorConfig {
     pub shed_permille: u32,
     /// Enables single-key reads that replicas do not record.
     pub ephemeral_reads: bool,
-    /// If an index lists fewer partitions, each gets an ephemeral read, which takes one round less than a range read.
+    /// If the replicas disagree on a listing with fewer partitions, each gets an ephemeral read, which takes one round less than a range read.
     pub range_keys_min: usize,
     /// Sends Stable only to the replicas that serve the read. The others learn the decision from Apply.
     pub thrifty_stable: bool,

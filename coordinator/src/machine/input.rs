@@ -60,6 +60,8 @@ pub enum CoordinatorInput {
         list: ListKeys,
         /// What to run on each partition, where that is possible without waiting.
         body: Option<Blob>,
+        /// Whether every replica knows [`protocol::message::ListWithDeps`].
+        names_deps: bool,
     },
     /// A reply from a replica, which may be the local one.
     Reply {

@@ -245,6 +245,7 @@ impl<H: Hooks> Coordinator<H> {
         request: RequestId,
         list: ListKeys,
         body: Option<Blob>,
+        names_deps: bool,
     ) {
         let shape = TxnShape {
             domain: Domain::Range,
@@ -262,7 +263,7 @@ impl<H: Hooks> Coordinator<H> {
         let subject = Subject::range(id, groups.into(), Some(request), turn.0.mono + self.config.client_deadline);
         self.open(turn, out, subject, |subject, env| match body {
             Some(body) if list.index.is_none() => ReadingRange::start(subject, env, list, body, None),
-            _ => ListingKeys::start(subject, env, list, body),
+            _ => ListingKeys::start(subject, env, list, body, names_deps),
         });
     }
 
@@ -408,7 +409,9 @@ impl<H: Hooks> Machine for Coordinator<H> {
                     let deadline = now.mono + Micros(self.config.client_deadline.0 / 2);
                     self.lookups.push(Lookup { request, txn_id, deadline });
                 }
-                CoordinatorInput::List { request, list, body } => self.list((now, hlc), out, request, list, body),
+                CoordinatorInput::List { request, list, body, names_deps } => {
+                    self.list((now, hlc), out, request, list, body, names_deps)
+                }
                 CoordinatorInput::CatchUp => {
                     self.catch_up.tick(&mut catch_up::CatchUpEnv { now, hlc, config: &self.config, out })
                 }

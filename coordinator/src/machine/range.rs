@@ -7,7 +7,9 @@ use super::list::{ListingKeys, end};
 use super::subject::{Round, Subject};
 use super::suspects::Prospect;
 use super::{Env, Phase, Transition};
-use protocol::message::{GetRangeDeps, KeysListed, ListKeys, RangeDeps, RangeRead, ReadRange, ReplyVerb, Verb};
+use protocol::message::{
+    GetRangeDeps, KeysListed, ListKeys, ListedWithDeps, RangeDeps, RangeRead, ReadRange, ReplyVerb, Verb,
+};
 use protocol::{Blob, Hooks, Key, Micros, Mutant, NodeId, NodeSet, NotApplied, Range, RoutingKey};
 use std::collections::BTreeMap;
 
@@ -47,6 +49,29 @@ impl ReadingRange {
             readers: NodeSet::new(),
             found: RangeRead::default(),
         }))
+    }
+
+    /// Skips the first round, because the `round` of the listing has named the writes at all of its keys.
+    pub(super) fn after_listing<H: Hooks>(
+        subject: &mut Subject,
+        env: &mut Env<'_, H>,
+        (list, body): (ListKeys, Blob),
+        round: Round,
+        ListedWithDeps { listed, deps }: ListedWithDeps,
+    ) -> Transition {
+        let mut phase = Self {
+            list,
+            body,
+            listed: Some(listed),
+            round,
+            named: RangeDeps { deps, through: None },
+            readers: NodeSet::new(),
+            found: RangeRead::default(),
+        };
+        match phase.read(subject, env) {
+            Transition::Stay => Transition::Enter(Phase::Range(Box::new(phase))),
+            ended => ended,
+        }
     }
 
     pub(super) fn due(&self) -> Micros {
@@ -178,7 +203,7 @@ impl ReadingRange {
     fn only_list<H: Hooks>(&mut self, subject: &mut Subject, env: &mut Env<'_, H>) -> Transition {
         match self.listed.take() {
             Some(listed) => end(subject, env, Ok(listed.into())),
-            None => Transition::Enter(ListingKeys::start(subject, env, self.list.clone(), None)),
+            None => Transition::Enter(ListingKeys::start(subject, env, self.list.clone(), None, false)),
         }
     }
 }

@@ -64,7 +64,7 @@ impl<H: Hooks> Coordinator<H> {
             });
         }
         for (request, list, body) in listings {
-            self.list(turn, out, request, list, body);
+            self.list(turn, out, request, list, body, false);
         }
     }
 }

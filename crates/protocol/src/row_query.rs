@@ -53,6 +53,8 @@ pub enum RowQuery {
         list: ListKeys,
         /// The keys that have transactions in the store, to be joined with the result.
         known: KeysListed,
+        /// Whether the reply is a [`crate::message::ListedWithDeps`], whose deps the store fills in.
+        names_deps: bool,
     },
     /// Run a body on the partitions of some ranges, without the cache.
     Range {

@@ -133,6 +133,7 @@ fn verbs() -> Vec<Verb> {
         }),
         Verb::UseSnapshot(snapshots::request()),
         Verb::Withdraw(Withdraw { delegate: NodeId(2), after: id(20), end: Hlc(30) }),
+        Verb::ListWithDeps(ListWithDeps(listing())),
     ]
 }
 
@@ -283,6 +284,10 @@ fn reply_verbs() -> Vec<ReplyVerb> {
         ReplyVerb::SnapshotReply(snapshots::reply()),
         ReplyVerb::Withdrawn(Withdrawn { member: Some(id(21)) }),
         ReplyVerb::Objection(stamp::Objection::Repeated),
+        ReplyVerb::ListedWithDeps(ListedWithDeps {
+            listed: KeysListed { keys: vec![key(1)], is_all: true },
+            deps: deps(),
+        }),
     ]
 }
 

@@ -5,7 +5,7 @@ use crate::changes::Changes;
 use crate::delta::Delta;
 use crate::entry_map::EntryMap;
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
-use protocol::{Bytes, CHANGES_TABLE, Entry, Hlc, Key, KeyMap, RowFormat, TableId, UnknownFormat};
+use protocol::{Bytes, CHANGES_TABLE, Entry, Hlc, Key, ListableMap, RowFormat, TableId, UnknownFormat};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -21,7 +21,7 @@ pub(crate) type Deltas = EntryMap<Delta, 1>;
 /// Changed entries, by partition.
 #[derive(Clone, Debug, Default)]
 pub struct Buffer {
-    partitions: KeyMap<Deltas>,
+    partitions: ListableMap<Deltas>,
     pub(crate) changes: Changes,
     /// The stored keys of the entries that the checkpoint prunes, each with the time below which its writes go.
     pub(crate) outdated: BTreeMap<Bytes, Hlc>,
@@ -57,7 +57,7 @@ impl Buffer {
             Some(deltas) => deltas,
             None => {
                 self.data_bytes += key.partition.len();
-                self.partitions.entry(key.clone()).or_default()
+                self.partitions.get_or_default(key.clone())
             }
         };
         let mut size = delta.len();
@@ -94,7 +94,7 @@ impl Buffer {
             self.entries += 1;
             self.data_bytes += name.len() + delta.len();
         }
-        *self.partitions.entry(key.clone()).or_default() = deltas;
+        *self.partitions.get_or_default(key.clone()) = deltas;
     }
 
     /// Keeps a captured write under an encoded [`protocol::ChangeKey`].
@@ -145,6 +145,11 @@ impl Buffer {
         self.indexes.insert(position, index);
     }
 
+    /// Whether [`Self::look_up`] answers `list`.
+    pub(crate) fn keeps_index(&self, list: &ListKeys) -> bool {
+        list.index.as_ref().is_some_and(|lookup| self.indexes.iter().any(|index| index.serves(list.table, lookup)))
+    }
+
     /// Answers `list` if the buffer keeps its index.
     pub(crate) fn look_up(&self, list: &ListKeys) -> Option<KeysListed> {
         let lookup = list.index.as_ref()?;
@@ -180,6 +185,15 @@ impl Buffer {
 
     pub(crate) fn get(&self, key: &Key) -> Option<&Deltas> {
         self.partitions.get(key)
+    }
+
+    /// See [`ListableMap::first_of`].
+    pub(crate) fn first_of(
+        &self,
+        list: &ListKeys,
+        is_wanted: impl Fn(&Key) -> bool,
+    ) -> impl Iterator<Item = (&Key, &Deltas)> {
+        self.partitions.first_of(list, is_wanted)
     }
 
     /// The changed partitions, unordered.

@@ -4,7 +4,7 @@ use protocol::{ReadId, UnknownFormat};
 use std::io;
 use std::path::PathBuf;
 
-/// Why the row store cannot continue. Only a [full disk](Self::is_disk_full) and a skipped job are temporary.
+/// Why the row store cannot continue. Only a [full disk](Self::is_disk_full) and a skipped or postponed job are temporary.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file operation failed.
@@ -38,6 +38,9 @@ pub enum Error {
     /// A job has waited beyond [`crate::Job::skip_after`]. The row store goes on. It has the id if the job was a read.
     #[error("a query has waited too long for the disk")]
     Skipped(Option<ReadId>),
+    /// A read of [`crate::Snapshot::cached`] needs the disk, or has used up its budget. The job runs again on a thread.
+    #[error("a query needs more than the cached blocks")]
+    NotCached,
 }
 
 impl Error {

@@ -10,13 +10,16 @@ use crate::matching::Matching;
 use crate::pinned_read::PinnedRead;
 use crate::reader::{DiskReader, FillBudget};
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, inspect, list, range, resolved};
-use protocol::message::{IndexLookup, ReadOk, ReplyVerb};
-use protocol::{Bytes, Key, PinQuery, RowAnswer, RowQuery, Size, TableId, first_time_at, invariant};
+use protocol::message::{IndexLookup, ListedWithDeps, ReadOk, ReplyVerb};
+use protocol::{Bytes, Deps, Key, PinQuery, RowAnswer, RowQuery, Size, TableId, first_time_at, invariant};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The most cache memory that one job fills with small rows, in bytes. It holds the fills of all its partitions until it ends.
 const FILLS_MAX: Size = Size::new("fills of a job", 4 << 20, 200);
+
+/// The most partitions that [`Job::run_cached`] tries to read.
+const CACHED_KEYS_MAX: usize = 64;
 
 /// Runs jobs off the store's thread.
 pub trait JobRunner {
@@ -129,55 +132,97 @@ impl Job {
         JobResult { answer: crate::turn::run(|| self.answer(&mut fills, &mut cut, &mut scanned)), fills, cut, scanned }
     }
 
-    fn answer(
-        self,
+    /// Performs a small query without waiting, if the blocks that it needs are cached. The job can still run otherwise.
+    pub fn run_cached(&mut self) -> Option<JobResult> {
+        let is_small = match &self.query {
+            RowQuery::Read { .. } => self.captured.misses.len() <= CACHED_KEYS_MAX,
+            RowQuery::List { list, .. } => list.index.is_some() && self.sealed.iter().all(|of| of.keeps_index(list)),
+            RowQuery::Range { read, .. } => (1..=CACHED_KEYS_MAX).contains(&read.keys.len()),
+            _ => false,
+        };
+        if !is_small {
+            return None;
+        }
+        let snapshot = Arc::clone(&self.snapshot);
+        let mut fills = Vec::new();
+        let mut scanned = None;
+        // The thread that runs the job again reports any other error.
+        let answer = self.answer_client(&*snapshot.cached()?, &mut fills, &mut scanned).ok()?;
+        Some(JobResult { answer: Ok(answer), fills, cut: None, scanned })
+    }
+
+    /// Performs a read, a listing or a range read, and leaves the job as it was.
+    fn answer_client(
+        &mut self,
+        snapshot: &dyn Snapshot,
         fills: &mut Vec<(Key, u64, Vec<Fill>)>,
-        cut: &mut Option<Box<CutValue>>,
         scanned: &mut Option<(TableId, u64)>,
     ) -> Result<RowAnswer, Error> {
-        let Self { query, config, snapshot, sealed, captured, .. } = self;
-        match query {
+        let Self { query, config, sealed, captured, .. } = self;
+        match &*query {
             RowQuery::Read { id, body, at, .. } => {
-                let mut data = captured.data;
+                let mut data = captured.data.clone();
                 let mut bytes = captured.bytes;
                 let mut fills_left = FillBudget { ordinary: FILLS_MAX.get(), ..captured.fill_budget };
-                let read = config.semantics.reader(&body, at);
-                for Miss { index, cached, deltas, with_term, next_change } in captured.misses {
-                    let (key, found) = &mut data[index];
+                let read = config.semantics.reader(body, *at);
+                for Miss { index, cached, deltas, with_term, next_change } in &captured.misses {
+                    let (key, found) = &mut data[*index];
                     invariant!(found.is_empty(), "the disk serves only the keys that the cache has not");
                     if bytes > ReadOk::BYTES_MAX {
-                        fills.push((key.clone(), next_change, Vec::new()));
+                        fills.push((key.clone(), *next_change, Vec::new()));
                         continue;
                     }
-                    let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(&deltas);
-                    let layers = Layers::new(&*config.format, &*snapshot, key, buffered);
-                    let matching = Matching { key, sealed: sealed.as_deref(), active: &with_term, unindexed: None };
+                    let buffered = sealed.iter().filter_map(|sealed| sealed.get(key)).chain(deltas);
+                    let layers = Layers::new(&*config.format, snapshot, key, buffered);
+                    let matching = Matching { key, sealed: sealed.as_deref(), active: with_term, unindexed: None };
                     let ordinary = captured.fill_budget.ordinary.min(fills_left.ordinary);
                     let fill_budget = FillBudget { ordinary, ..fills_left };
-                    let mut reader = DiskReader::new(&cached, layers, matching, fill_budget)?;
+                    let mut reader = DiskReader::new(cached, layers, matching, fill_budget)?;
                     *found = read(key, &mut reader).into();
                     bytes += ReadOk::weight(found);
                     fills_left.ordinary -= ordinary - reader.fill_budget.ordinary;
                     fills_left.large = reader.fill_budget.large;
-                    fills.push((key.clone(), next_change, reader.finish()?));
+                    fills.push((key.clone(), *next_change, reader.finish()?));
                 }
-                Ok(RowAnswer::Data { id, data })
+                Ok(RowAnswer::Data { id: *id, data })
             }
-            RowQuery::List { requester, list, known } => {
-                let stored = list::stored(&config, &*snapshot, &list)?.join(known);
-                let listed = sealed
-                    .iter()
-                    .fold(stored, |listed, sealed| listed.join(list::buffered(&*config.format, sealed, &list)));
-                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::KeysListed(listed) })
+            RowQuery::List { requester, list, known, names_deps } => {
+                let mut listed = list::stored(config, snapshot, list)?.join(known.clone());
+                if let Some(sealed) = sealed {
+                    listed = listed.join(list::buffered(&*config.format, sealed, list));
+                }
+                let verb = if *names_deps {
+                    ReplyVerb::ListedWithDeps(ListedWithDeps { listed, deps: Deps::NONE })
+                } else {
+                    ReplyVerb::KeysListed(listed)
+                };
+                Ok(RowAnswer::Reply { requester: *requester, verb })
             }
             RowQuery::Range { requester, read, unread } => {
-                let sealed = sealed.map(|sealed| range::buffered(&sealed, &read)).unwrap_or_default();
-                let at = requester.txn_id.as_timestamp();
-                let (found, count) =
-                    range::read(&config, &*snapshot, &[sealed, captured.buffered], &read, (at, &unread))?;
+                let sealed = sealed.as_ref().map(|sealed| range::buffered(sealed, read)).unwrap_or_default();
+                let buffers = [sealed, std::mem::take(&mut captured.buffered)];
+                let found = range::read(config, snapshot, &buffers, read, (requester.txn_id.as_timestamp(), unread));
+                [_, captured.buffered] = buffers;
+                let (found, count) = found?;
                 *scanned = Some((read.list.table, count));
-                Ok(RowAnswer::Reply { requester, verb: ReplyVerb::RangeRead(found) })
+                Ok(RowAnswer::Reply { requester: *requester, verb: ReplyVerb::RangeRead(found) })
             }
+            _ => unreachable!("the caller performs the other queries"),
+        }
+    }
+
+    fn answer(
+        mut self,
+        fills: &mut Vec<(Key, u64, Vec<Fill>)>,
+        cut: &mut Option<Box<CutValue>>,
+        scanned: &mut Option<(TableId, u64)>,
+    ) -> Result<RowAnswer, Error> {
+        if let RowQuery::Read { .. } | RowQuery::List { .. } | RowQuery::Range { .. } = self.query {
+            return self.answer_client(&*Arc::clone(&self.snapshot), fills, scanned);
+        }
+        let Self { query, config, snapshot, sealed, captured, .. } = self;
+        match query {
+            RowQuery::Read { .. } | RowQuery::List { .. } | RowQuery::Range { .. } => unreachable!("handled above"),
             RowQuery::Fetch { requester, fetch, gc_before, latest, horizon } => {
                 let sealed = sealed.map(|sealed| fetch::Streamed::of(&sealed, &fetch)).unwrap_or_default();
                 let active = *captured.streamed.unwrap_or_default();

@@ -44,11 +44,14 @@ impl<'a> Layers<'a> {
     /// Like [`Self::scan`], in ascending order and until `visit` returns false. It copies no stored entry.
     pub(crate) fn visit(&self, names: &Span, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Error> {
         let Self { format, table, prefix, .. } = self;
+        let span = key::entries_in(prefix, names);
+        if self.buffered.is_empty() {
+            return self.snapshot.visit(&span, &mut |stored, value| visit(&stored[prefix.len()..], value));
+        }
         let buffered = self.over(Box::new(std::iter::empty()), names, false);
         let buffered = buffered.map(|entry| entry.map(|(name, value)| ([prefix, &name[..]].concat().into(), value)));
         let merge =
             |stored: &[u8], old: &[u8], new: &[u8]| Ok(format.merge(*table, &stored[prefix.len()..], old, new)?);
-        let span = key::entries_in(prefix, names);
         visit_merged(self.snapshot, &span, buffered, merge, &mut |stored, value| visit(&stored[prefix.len()..], value))
     }
 

@@ -3,10 +3,9 @@
 //! With an index lookup, it leaves out the partitions without an entry that has one of the terms.
 
 use crate::terms::{self, OVERFLOW};
-use crate::{Buffer, Error, RowsConfig, Snapshot, Summary, key};
+use crate::{Buffer, Error, RowsConfig, Snapshot, key};
 use protocol::message::{IndexLookup, KeysListed, ListKeys};
 use protocol::{Key, RowFormat, Size, paranoid};
-use std::collections::BTreeSet;
 
 /// After this many entries of one partition, a seek is cheaper than stepping to the next partition.
 const STEPS_MAX: Size = Size::new("steps before a seek", 64, 1);
@@ -33,10 +32,10 @@ pub(crate) fn buffered(format: &dyn RowFormat, buffer: &Buffer, list: &ListKeys)
     }
     with_test(format, list.index.as_ref(), |test| {
         let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
-        let found = buffer.iter().filter(|(key, deltas)| {
+        let found = buffer.first_of(list, |key| {
             test.is_none_or(|test| {
-                list.takes(key)
-                    && deltas.range(all, false).any(|(name, delta)| delta.runs().any(|run| test(key, name, run)))
+                let mut deltas = buffer.get(key).into_iter().flat_map(|deltas| deltas.range(all, false));
+                deltas.any(|(name, delta)| delta.runs().any(|run| test(key, name, run)))
             })
         });
         KeysListed::of(found.map(|(key, _)| key), list)
@@ -46,7 +45,7 @@ pub(crate) fn buffered(format: &dyn RowFormat, buffer: &Buffer, list: &ListKeys)
 /// The first page of the stored partitions that match `list` and belong to the store.
 pub(crate) fn stored(config: &RowsConfig, snapshot: &dyn Snapshot, list: &ListKeys) -> Result<KeysListed, Error> {
     if let Some(lookup) = &list.index {
-        let summary = Summary::read(snapshot)?;
+        let summary = snapshot.summary()?;
         if summary.indexes.get(&lookup.id).is_some_and(|index| index.built_below.is_none()) {
             let of_term = |term: &[u8]| under(config, snapshot, list, &key::term_prefix(lookup.id, term), None);
             if lookup.is_one_term() {
@@ -77,16 +76,21 @@ fn in_range(
     if span.is_empty() {
         return Ok(Some(KeysListed::of(std::iter::empty(), list)));
     }
-    let mut keys = BTreeSet::new();
-    for (count, entry) in (0..).zip(snapshot.scan(&span, false)) {
-        if count == most {
-            return Ok(None);
-        }
-        let (key, _) = key::decode_indexed(list.table, &entry?.0)?;
+    let mut keys = Vec::new();
+    let mut count = 0;
+    snapshot.try_visit(&span, |stored, _| {
+        count += 1;
+        let (key, _) = key::decode_indexed(list.table, stored)?;
         if config.tokens.contains(&key.routing.token) && list.takes(&key) {
-            keys.insert(key);
+            keys.push(key);
         }
+        Ok(count <= most)
+    })?;
+    if count > most {
+        return Ok(None);
     }
+    keys.sort_unstable();
+    keys.dedup();
     Ok(Some(KeysListed::of(keys.iter(), list)))
 }
 
@@ -99,38 +103,40 @@ fn under(
     test: Option<Test<'_>>,
 ) -> Result<KeysListed, Error> {
     let mut span = key::partitions_in(base, &config.tokens, list.range, list);
-    let mut keys = Vec::<Key>::new();
+    let mut listed = KeysListed { keys: Vec::new(), is_all: true };
     let mut bytes = 0;
     let mut tested = 0;
-    'seek: loop {
-        let mut current = Vec::new();
+    // The bytes before the name in the stored keys of the last partition.
+    let mut current = Vec::new();
+    loop {
         let mut steps = 0;
-        for entry in snapshot.scan(&span, false) {
-            let (stored, value) = entry?;
+        snapshot.try_visit(&span, |stored, value| {
             if !current.is_empty() && stored.starts_with(&current) {
                 steps += 1;
-                if steps == STEPS_MAX.get() {
-                    span.start = key::with_prefix(&current).end.unwrap_or_default();
-                    continue 'seek;
-                }
-                continue;
+                return Ok(steps < STEPS_MAX.get());
             }
+            steps = 0;
+            let keys = &mut listed.keys;
             if list.is_page_full(keys.len(), bytes) || tested >= TESTED_MAX.get() && !keys.is_empty() {
-                return Ok(KeysListed { keys, is_all: false });
+                listed.is_all = false;
+                return Ok(false);
             }
             let (key, name) = key::decode_partition(list.table, &stored[base.len()..])?;
             tested += usize::from(test.is_some());
-            if test.is_some_and(|test| tested < TESTED_MAX.get() && !test(&key, name, &value)) {
-                continue;
+            if test.is_some_and(|test| tested < TESTED_MAX.get() && !test(&key, name, value)) {
+                return Ok(true);
             }
-            current = stored[..stored.len() - name.len()].to_vec();
-            steps = 0;
+            stored[..stored.len() - name.len()].clone_into(&mut current);
             if list.takes(&key) {
                 paranoid!(keys.last() < Some(&key), "a listing has each partition once and in order");
                 bytes += key.partition.len();
                 keys.push(key);
             }
+            Ok(true)
+        })?;
+        if steps < STEPS_MAX.get() {
+            return Ok(listed);
         }
-        return Ok(KeysListed { keys, is_all: true });
+        span.start = key::with_prefix(&current).end.unwrap_or_default();
     }
 }

@@ -3,7 +3,7 @@
 use crate::buffer::Deltas;
 use crate::buffer_index::Names;
 use crate::layers::{Layers, merge_sorted};
-use crate::{Buffer, Error, Scan, Summary, key, terms};
+use crate::{Buffer, Error, Scan, key, terms};
 use protocol::message::IndexLookup;
 use protocol::{Bytes, Key, Size, Span};
 
@@ -67,7 +67,7 @@ impl<'a> Matching<'a> {
         let Some(active) = captured.or_else(|| self.tested(layers, lookup, self.unindexed?, rest)) else {
             return Ok(None);
         };
-        if Summary::read(layers.snapshot)?.indexes.get(&lookup.id).is_none_or(|index| index.built_below.is_some()) {
+        if layers.snapshot.summary()?.indexes.get(&lookup.id).is_none_or(|index| index.built_below.is_some()) {
             return Ok(None);
         }
         let stored = |term: &[u8]| {

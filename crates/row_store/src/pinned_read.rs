@@ -31,7 +31,7 @@ impl PinnedRead {
             SnapshotRead::Keys(keys, _) => captured.buffered = of_keys(pin, active, keys),
             SnapshotRead::Range(read) if !read.keys.is_empty() => captured.buffered = of_keys(pin, active, &read.keys),
             SnapshotRead::Range(read) => {
-                let partitions = pin.partitions(active, |key| read.takes(key));
+                let partitions = pin.partitions(active, read);
                 captured.buffered = Buffered::first(partitions.into_iter(), read.list.keys_max());
             }
             // A listing may have too many keys, so those of later writes need not be taken out.

@@ -5,7 +5,7 @@
 
 use crate::buffer::{Deltas, ENTRY_OVERHEAD};
 use crate::{Buffer, Snapshot};
-use protocol::message::SnapshotId;
+use protocol::message::{ReadRange, SnapshotId};
 use protocol::{CHANGES_TABLE, Entry, Hlc, Key, RowFormat, TableId, UnknownFormat, invariant};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -56,15 +56,11 @@ impl Pin {
         self.copies.get(key).or_else(|| self.base.as_deref().unwrap_or(active).get(key))
     }
 
-    /// The same for all keys that are wanted, unordered.
-    pub(crate) fn partitions<'a>(
-        &'a self,
-        active: &'a Buffer,
-        is_wanted: impl Fn(&Key) -> bool,
-    ) -> Vec<(&'a Key, &'a Deltas)> {
+    /// The same for at least the first keys of `read`, unordered.
+    pub(crate) fn partitions<'a>(&'a self, active: &'a Buffer, read: &ReadRange) -> Vec<(&'a Key, &'a Deltas)> {
         let base = self.base.as_deref().unwrap_or(active);
-        let unchanged = base.iter().filter(|(key, _)| is_wanted(key) && self.copies.get(key).is_none());
-        unchanged.chain(self.copies.iter().filter(|(key, _)| is_wanted(key))).collect()
+        let unchanged = base.first_of(&read.list, |key| read.takes(key) && self.copies.get(key).is_none());
+        unchanged.chain(self.copies.first_of(&read.list, |key| read.takes(key))).collect()
     }
 
     fn add(&mut self, format: &dyn RowFormat, active: &Buffer, key: &Key, entry: &Entry) -> Result<(), UnknownFormat> {

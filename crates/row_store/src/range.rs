@@ -18,7 +18,7 @@ const COPIED_BYTES_MAX: usize = 1 << 20;
 /// The partitions of `buffer` that `read` may reach.
 pub(crate) fn buffered(buffer: &Buffer, read: &ReadRange) -> Buffered {
     if read.keys.is_empty() {
-        return Buffered::first(buffer.iter().filter(|(key, _)| read.takes(key)), read.list.keys_max());
+        return Buffered::first(buffer.first_of(&read.list, |key| read.takes(key)), read.list.keys_max());
     }
     Buffered::first(read.keys.iter().filter_map(|key| Some((key, buffer.get(key)?))), usize::MAX)
 }
@@ -208,7 +208,7 @@ impl Pass<'_> {
                 break;
             }
             let layers = layers(self.config, self.snapshot, self.buffers, key);
-            if self.hold(layers.scan(&Span::default(), false))? {
+            if self.hold(&layers)? {
                 self.take(key.clone(), true)?;
             } else {
                 // A read of its own finds the rows of a wide partition through the index.
@@ -253,18 +253,20 @@ impl Pass<'_> {
     }
 
     /// Keeps the first entries of a partition. Returns whether they are all.
-    fn hold(&mut self, entries: impl Iterator<Item = Result<(Bytes, Bytes), Error>>) -> Result<bool, Error> {
+    fn hold(&mut self, layers: &Layers<'_>) -> Result<bool, Error> {
         self.entries.clear();
         let mut bytes = 0;
-        for entry in entries {
-            if self.entries.len() == NARROW_ENTRIES.get() || bytes > NARROW_BYTES {
-                return Ok(false);
+        let mut is_all = true;
+        layers.visit(&Span::default(), &mut |name, value| {
+            is_all =
+                self.entries.len() < NARROW_ENTRIES.get() && bytes <= NARROW_BYTES && value.len() <= COPIED_BYTES_MAX;
+            if is_all {
+                bytes += value.len();
+                self.entries.push((Bytes::copy_of(name), Bytes::copy_of(value)));
             }
-            let entry = entry?;
-            bytes += entry.1.len();
-            self.entries.push(entry);
-        }
-        Ok(true)
+            is_all
+        })?;
+        Ok(is_all)
     }
 
     fn skip_unread(&mut self, key: &Key) -> bool {

@@ -1,7 +1,7 @@
 //! The interface to the stored tree, and an implementation in memory.
 
-use crate::Error;
 use crate::vector_codes::{Coder, VectorCodes};
+use crate::{Error, Summary};
 use imbl::OrdMap;
 use protocol::{Bytes, Key, RowFormat, Span, TableId, VectorQuery, paranoid};
 use std::sync::Arc;
@@ -58,12 +58,41 @@ pub trait Snapshot: Send + Sync {
         Ok(Some(vec![Arc::new(codes)]))
     }
 
+    /// The stored summary.
+    fn summary(&self) -> Result<Arc<Summary>, Error> {
+        Summary::read(self).map(Arc::new)
+    }
+
+    /// The same version for one small query. Its calls neither block nor take long, and fail with [`Error::NotCached`]
+    /// instead.
+    fn cached(&self) -> Option<Box<dyn Snapshot + '_>> {
+        None
+    }
+
     /// The number of the last [`crate::Checkpoint`] in this version; zero if there was none since the start.
     fn checkpoint(&self) -> u64;
 
     /// The id and the size in bytes of each file that this version keeps on the disk.
     fn files(&self) -> Vec<(u64, u64)> {
         Vec::new()
+    }
+}
+
+impl dyn Snapshot + '_ {
+    /// Like [`Snapshot::visit`], with a `visit` that can fail.
+    pub(crate) fn try_visit(
+        &self,
+        span: &Span,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let mut failure = None;
+        self.visit(span, &mut |key, value| {
+            visit(key, value).unwrap_or_else(|error| {
+                failure = Some(error);
+                false
+            })
+        })?;
+        failure.map_or(Ok(()), Err)
     }
 }
 
@@ -100,10 +129,10 @@ impl MemoryFiles {
     pub fn flush(&mut self, format: &dyn RowFormat, checkpoint: &crate::Checkpoint) -> Result<(), Error> {
         let mut pruner = crate::prune::Pruner::new(checkpoint);
         while !pruner.is_done() {
-            let changes = pruner.step(format, self, crate::Summary::read(self)?)?;
+            let changes = pruner.step(format, self, Summary::read(self)?)?;
             self.write(changes);
         }
-        let summary = crate::Summary::read(self)?;
+        let summary = Summary::read(self)?;
         let changes: Vec<Change> = crate::Flush::new(format, self, summary, checkpoint).collect::<Result<_, _>>()?;
         paranoid!(changes.is_sorted_by(|one, next| one.0 < next.0), "a checkpoint has each key once and in order");
         self.write(changes);

@@ -49,7 +49,7 @@ pub struct Summary {
 
 impl Summary {
     /// Reads the summary. A new tree, or one of the first release, has an empty one.
-    pub fn read(snapshot: &dyn Snapshot) -> Result<Self, Error> {
+    pub fn read(snapshot: &(impl Snapshot + ?Sized)) -> Result<Self, Error> {
         let Some(bytes) = snapshot.get(key::SUMMARY)? else { return Ok(Self::default()) };
         Self::decode(&bytes).ok_or_else(|| Error::unknown("the summary"))
     }

@@ -62,7 +62,10 @@ fn look_up(rows: &mut Rows, term: u8) -> Vec<Key> {
     let range = Range { group: 3, start: None, end: Token(i64::MAX) };
     let list = ListKeys { range, table: TableId(0), after: None, most: 10, index: Some(index) };
     let requester = Requester { node: NodeId(2), ticket: Ticket(0), txn_id: TxnId::NONE };
-    match answer(rows, RowQuery::List { requester, list, known: KeysListed { keys: Vec::new(), is_all: true } }) {
+    match answer(
+        rows,
+        RowQuery::List { requester, list, known: KeysListed { keys: Vec::new(), is_all: true }, names_deps: false },
+    ) {
         RowAnswer::Reply { verb: ReplyVerb::KeysListed(listed), .. } => listed.keys,
         other => panic!("{other:?}"),
     }
@@ -313,8 +316,12 @@ fn an_entry_with_too_many_terms_has_one_index_key_and_is_found_in_every_layer() 
             let range = Range { group: 3, start: None, end: Token(i64::MAX) };
             let list = ListKeys { range, table: TableId(0), after: None, most: 10, index };
             let requester = Requester { node: NodeId(2), ticket: Ticket(0), txn_id: TxnId::NONE };
-            let listed =
-                answer(RowQuery::List { requester, list, known: KeysListed { keys: Vec::new(), is_all: true } });
+            let listed = answer(RowQuery::List {
+                requester,
+                list,
+                known: KeysListed { keys: Vec::new(), is_all: true },
+                names_deps: false,
+            });
             let RowAnswer::Reply { verb: ReplyVerb::KeysListed(listed), .. } = listed else { panic!("no listing") };
             assert_eq!(listed.keys, std::slice::from_ref(&long));
         }

@@ -231,7 +231,9 @@ impl World {
             let list =
                 ListKeys { range, table: TableId(table), after: keys.last().cloned(), most, index: index.cloned() };
             let known = KeysListed { keys: Vec::new(), is_all: true };
-            let ReplyVerb::KeysListed(page) = self.reply(RowQuery::List { requester: REQUESTER, list, known }) else {
+            let ReplyVerb::KeysListed(page) =
+                self.reply(RowQuery::List { requester: REQUESTER, list, known, names_deps: false })
+            else {
                 panic!("not a list")
             };
             keys.extend(page.keys);

@@ -252,6 +252,15 @@ impl Script {
         self.world.read_range(NodeId(node), list);
     }
 
+    /// Like [`Self::read_range`], through an index that lists every key.
+    pub fn read_by_index(&mut self, node: u32) {
+        use protocol::message::{IndexLookup, ListKeys};
+        let table = crate::list_append::table();
+        let index = IndexLookup { id: table, definition: Default::default(), start: Default::default(), end: None };
+        let range = protocol::Range::whole(self.world.options.group());
+        self.world.read_range(NodeId(node), ListKeys { range, table, after: None, most: 8, index: Some(index) });
+    }
+
     /// Delivers a message built by the test. The reply goes to `from`.
     pub fn deliver(&mut self, from: u32, to: u32, message: Message) {
         self.world.deliver_soon(NodeId(from), NodeId(to), message);

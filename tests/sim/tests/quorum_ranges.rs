@@ -89,7 +89,7 @@ impl Cluster {
                     }
                     Effect::List(ticket, list) => {
                         let known = KeysListed { keys: Vec::new(), is_all: true };
-                        (ticket, query(rows, RowQuery::List { requester, list, known }))
+                        (ticket, query(rows, RowQuery::List { requester, list, known, names_deps: false }))
                     }
                     Effect::ReadRange(ticket, read) => {
                         (ticket, query(rows, RowQuery::Range { requester, read, unread: Vec::new() }))

@@ -43,7 +43,11 @@ impl Inboxes {
         for slice in self.slices_of(list) {
             let known = KeysListed { keys: Vec::new(), is_all: true };
             let listed = match self
-                .query(slice, index, RowQuery::List { requester: REQUESTER, list: list.clone(), known })
+                .query(
+                    slice,
+                    index,
+                    RowQuery::List { requester: REQUESTER, list: list.clone(), known, names_deps: false },
+                )
                 .await?
             {
                 Ok(ReplyVerb::KeysListed(listed)) => listed,
@@ -87,7 +91,11 @@ impl Inboxes {
             };
             job.skip_after(part.timeout);
             // The waiting task may have been cancelled.
-            part.store.files.run(vec![*job], Box::new(|results: Vec<JobResult>| drop(sender.send(results))));
+            let done = |results: Vec<JobResult>| drop(sender.send(results));
+            match job.run_cached() {
+                Some(result) => done(vec![result]),
+                None => part.store.files.run(vec![*job], Box::new(done)),
+            }
             (part.store.durable_rx.clone(), part.store.log.appended())
         });
         let (mut durable_rx, end) = started.await?;

@@ -208,7 +208,7 @@ impl Part {
                     self.rows.merge(&key, &entries).map_err(|error| error.to_string())?;
                 }
                 Ready::Forged(forgery) => self.results.push(Input::Forged(forgery)),
-                Ready::Start(Waiting::Read { ticket, key, query, at }) => self.start_read(ticket, key, query, at),
+                Ready::Start(Waiting::Read { ticket, key, query, at }) => self.start_read(ticket, key, query, at)?,
                 Ready::Start(Waiting::Visit(visit)) => {
                     // Checkpoints and refills rely on the journal's end being above all that they have seen.
                     self.append()?;
@@ -220,9 +220,10 @@ impl Part {
     }
 
     /// Starts a read whose result is passed on once the writes that it sees are durable.
-    fn start_read(&mut self, ticket: u64, key: Key, query: Blob, at: Hlc) {
+    fn start_read(&mut self, ticket: u64, key: Key, query: Blob, at: Hlc) -> Result<(), String> {
         if self.reading.len() >= JOBS_MAX {
-            return self.results.push(Input::Done(ticket, Done::Refused));
+            self.results.push(Input::Done(ticket, Done::Refused));
+            return Ok(());
         }
         let after = self.unsynced.last_write(key.routing.token);
         let query = RowQuery::Read {
@@ -236,9 +237,13 @@ impl Part {
             Started::Job(mut job) => {
                 job.skip_after(self.timeout);
                 self.reading.insert(ticket, after);
-                self.new_jobs.push(*job);
+                match job.run_cached() {
+                    Some(result) => self.on_read(vec![result])?,
+                    None => self.new_jobs.push(*job),
+                }
             }
         }
+        Ok(())
     }
 
     fn answer(&mut self, after: BatchNumber, answer: RowAnswer) {

@@ -364,8 +364,14 @@ impl Switch {
 fn waits_for_all(message: &Message) -> Option<(TxnId, Ballot)> {
     match message {
         Message::Request(Request { txn_id, verb, .. }) => {
-            let is_scan =
-                matches!(verb, Verb::ListKeys(_) | Verb::GetRangeDeps(_) | Verb::ReadRange(_) | Verb::UseSnapshot(_));
+            let is_scan = matches!(
+                verb,
+                Verb::ListKeys(_)
+                    | Verb::ListWithDeps(_)
+                    | Verb::GetRangeDeps(_)
+                    | Verb::ReadRange(_)
+                    | Verb::UseSnapshot(_)
+            );
             let waits = is_scan || matches!(verb, Verb::PreAccept(_) | Verb::CheckStatus(_) | Verb::ReadResolved(_));
             waits.then(|| (*txn_id, verb.ballot()))
         }

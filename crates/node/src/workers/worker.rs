@@ -284,7 +284,8 @@ impl Worker {
         let listed = Box::new(move |listed: Result<RangeRead, NotApplied>| {
             answer(listed.map_err(|why| (reason(&why), why.to_string())));
         });
-        if self.request_queue.list(list, body, listed) {
+        let names_deps = *self.view.cluster_version.borrow() >= protocol::ClusterVersion::V7;
+        if self.request_queue.list(list, body, names_deps, listed) {
             self.handle().coordinator.do_send(Tell(Submitted));
         }
     }

@@ -37,7 +37,7 @@ pub use inspect::{EntriesInspected, EntryFault, InspectEntries};
 pub use list::{IndexLookup, KeysListed, ListKeys};
 pub use moment::{Survey, Surveyed, Tally};
 pub use pre_accept::{Backlog, PreAccept, PreAcceptNack, PreAcceptOk};
-pub use range::{GetRangeDeps, RangeDeps, RangePart, RangeRead, ReadRange};
+pub use range::{GetRangeDeps, ListWithDeps, ListedWithDeps, RangeDeps, RangePart, RangeRead, ReadRange};
 pub use read::{ReadOk, ReadSuperseded};
 pub use recount_page::RecountPage;
 pub use recover::{
@@ -215,6 +215,7 @@ verb_enum! {
         InspectEntries = 33,
         UseSnapshot = 40,
         Withdraw = 41,
+        ListWithDeps = 42,
     }
 }
 
@@ -252,6 +253,7 @@ verb_enum! {
         SnapshotReply = 104,
         Withdrawn = 105,
         Objection = 106,
+        ListedWithDeps = 107,
     }
 }
 
@@ -277,6 +279,7 @@ impl Verb {
         matches!(
             self,
             Self::ListKeys(_)
+                | Self::ListWithDeps(_)
                 | Self::GetRangeDeps(_)
                 | Self::ReadRange(_)
                 | Self::Close(_)
@@ -306,6 +309,7 @@ impl Verb {
             | Self::HashEntries(_)
             | Self::CompareEntries(_)
             | Self::InspectEntries(_)
+            | Self::ListWithDeps(_)
             | Self::GetRangeDeps(_)
             | Self::ReadRange(_)
             | Self::UseSnapshot(_)
@@ -354,6 +358,7 @@ impl ReplyVerb {
             | Self::EphemeralReadDeps(_)
             | Self::Unavailable(_)
             | Self::KeysListed(_)
+            | Self::ListedWithDeps(_)
             | Self::RangeDeps(_)
             | Self::RangeRead(_)
             | Self::Recounted(_)

@@ -37,6 +37,28 @@ impl RangeDeps {
     }
 }
 
+/// Asks for a listing by an index, and for the writes that a read of the listed partitions must see. It saves the round of
+/// [`GetRangeDeps`], and needs cluster version 7.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ListWithDeps(pub Box<ListKeys>);
+
+/// The reply to [`ListWithDeps`]. Does not wait for fsync.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ListedWithDeps {
+    /// The keys.
+    pub listed: KeysListed,
+    /// As in [`RangeDeps`], but only for the keys that this replica lists.
+    pub deps: Deps,
+}
+
+impl ListedWithDeps {
+    /// Merges the replies of two stores.
+    #[must_use]
+    pub fn join(self, other: Self) -> Self {
+        Self { listed: self.listed.join(other.listed), deps: self.deps.union(&other.deps) }
+    }
+}
+
 /// Asks a replica to run a body on each partition of some ranges.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadRange {

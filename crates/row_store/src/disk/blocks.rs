@@ -6,12 +6,14 @@
 use crate::Error;
 use lsm_tree::file_accessor::FileAccessor;
 use lsm_tree::table::block::BlockType;
+use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::data_block::DataBlockParsedItem;
 use lsm_tree::table::util::load_block;
 use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock};
 use lsm_tree::{DescriptorTable, Slice, Table};
 use protocol::Span;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::vec::IntoIter;
 
 /// Loads the blocks of one tree's files.
@@ -27,96 +29,157 @@ impl Blocks {
         Self { tree, descriptors: FileAccessor::DescriptorTable(descriptors) }
     }
 
-    fn load(&self, file: &Table, handle: &BlockHandle, kind: BlockType) -> Result<Block, Error> {
+    /// With a `budget`, it fails instead of reading the file.
+    fn load(
+        &self,
+        file: &Table,
+        handle: &BlockHandle,
+        kind: BlockType,
+        budget: Option<&Budget>,
+    ) -> Result<Block, Error> {
+        let id = (self.tree, file.id()).into();
+        if let Some(budget) = budget {
+            let block = file.cache.get_block(id, handle.offset()).ok_or(Error::NotCached)?;
+            budget.spend(BLOCK_COST + block.size() / BYTES_PER_COST)?;
+            return Ok(block);
+        }
         let metadata = &file.metadata;
         let compression =
             if kind == BlockType::Data { metadata.data_block_compression } else { metadata.index_block_compression };
-        let id = (self.tree, file.id()).into();
         load_block(id, &file.path, &self.descriptors, &file.cache, handle, kind, compression)
             .map_err(Error::tree(&file.path))
     }
+}
 
-    /// The blocks that the block `index` lists, from the first that may have `start` or a later key.
-    fn listed_in(&self, file: &Table, index: &BlockHandle, start: &[u8]) -> Result<IntoIter<BlockHandle>, Error> {
-        let index = IndexBlock::new(self.load(file, index, BlockType::Index)?);
-        let mut items = index.iter();
-        if !items.seek(start, u64::MAX) {
-            return Ok(IntoIter::default());
-        }
-        Ok(Vec::from_iter(items.map(|item| BlockHandle::new(item.offset, item.size))).into_iter())
+/// The work that a query may still do on a thread that must not wait. A unit is about that of one entry.
+pub(super) struct Budget(AtomicUsize);
+
+/// A query gets a few hundred microseconds, which is a few times the cost of handing it to another thread.
+const BUDGET: usize = 2048;
+const BLOCK_COST: usize = 2;
+const BYTES_PER_COST: usize = 2048;
+
+impl Budget {
+    pub(super) fn new() -> Self {
+        Self(AtomicUsize::new(BUDGET))
     }
 
-    /// Passes the newest entry of each stored key in `span` to `visit`, in ascending order and until it returns false. A
-    /// tombstone has no value. `runs` has the files of each run that may have such keys, the newest run first.
-    pub(super) fn visit_newest<'a>(
-        &'a self,
-        runs: impl Iterator<Item = &'a [Table]>,
-        span: &'a Span,
-        mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool,
-    ) -> Result<(), Error> {
-        // Sorted by their keys, and then by age. Most entries come from the largest run, which then stays in front.
-        let mut readers = Vec::new();
-        for (age, files) in runs.enumerate() {
-            let mut reader = Box::new(RunReader::new(self, files, &span.start, age));
-            if reader.advance()? {
-                readers.push(reader);
-            }
-        }
-        readers.sort_by(|one, other| one.position().cmp(&other.position()));
-        // No stored key is empty.
-        let mut previous = Vec::new();
-        while let Some(first) = readers.first_mut() {
-            if span.end.as_deref().is_some_and(|end| *first.key >= *end) {
-                break;
-            }
-            // Within a run too, the versions of a key come newest first.
-            if first.key != previous && !visit(&first.key, first.value()) {
-                break;
-            }
-            std::mem::swap(&mut previous, &mut first.key);
-            if !first.advance()? {
-                readers.remove(0);
-                continue;
-            }
-            let mut at = 1;
-            while at < readers.len() && readers[at].position() < readers[at - 1].position() {
-                readers.swap(at - 1, at);
-                at += 1;
-            }
-        }
+    pub(super) fn spend(&self, cost: usize) -> Result<(), Error> {
+        // Only one thread uses it.
+        self.0.store(self.0.load(Relaxed).checked_sub(cost).ok_or(Error::NotCached)?, Relaxed);
         Ok(())
     }
 }
 
+/// Steps through the newest entry of each stored key in a span, in ascending order.
+pub(super) struct Newest<'a> {
+    source: Source<'a>,
+    /// Sorted by their keys, and then by age. Most entries come from the largest run, which then stays in front.
+    #[expect(clippy::vec_box, reason = "the readers are large, and change places often")]
+    readers: Vec<Box<RunReader<'a>>>,
+    /// The key of the last entry. It is empty at first, which no stored key is.
+    key: Vec<u8>,
+}
+
+/// What the readers of all runs share.
+struct Source<'a> {
+    blocks: &'a Blocks,
+    span: Span,
+    budget: Option<&'a Budget>,
+}
+
+impl<'a> Newest<'a> {
+    /// `runs` has the files of each run that may have keys of `span`, the newest run first.
+    pub(super) fn new(
+        blocks: &'a Blocks,
+        runs: impl Iterator<Item = &'a [Table]>,
+        span: &Span,
+        budget: Option<&'a Budget>,
+    ) -> Result<Self, Error> {
+        let source = Source { blocks, span: span.clone(), budget };
+        let mut readers = Vec::new();
+        for (age, files) in runs.enumerate() {
+            let mut reader = RunReader::new(files, age);
+            if reader.advance(&source)? {
+                readers.push(Box::new(reader));
+            }
+        }
+        readers.sort_by(|one, other| one.position().cmp(&other.position()));
+        Ok(Self { source, readers, key: Vec::new() })
+    }
+
+    /// The next key and its value, which a tombstone lacks.
+    #[inline]
+    pub(super) fn next(&mut self) -> Result<Option<Entry<'_>>, Error> {
+        // Within a run too, the versions of a key come newest first.
+        while let Some(first) = self.readers.first_mut().filter(|first| first.key == self.key) {
+            if !first.advance(&self.source)? {
+                self.readers.remove(0);
+                continue;
+            }
+            let mut at = 1;
+            while at < self.readers.len() && self.readers[at].position() < self.readers[at - 1].position() {
+                self.readers.swap(at - 1, at);
+                at += 1;
+            }
+        }
+        let Some(first) = self.readers.first() else { return Ok(None) };
+        self.key.clone_from(&first.key);
+        Ok(Some((&self.key, first.value())))
+    }
+}
+
+type Entry<'e> = (&'e [u8], Option<&'e [u8]>);
+
 /// A position in one run.
 struct RunReader<'a> {
-    blocks: &'a Blocks,
-    start: &'a [u8],
     /// The number of newer runs.
     age: usize,
     /// The current file, and what remains of each level: files, index blocks, data blocks and entries.
     file: Option<&'a Table>,
     files: std::slice::Iter<'a, Table>,
-    indexes: IntoIter<BlockHandle>,
-    handles: IntoIter<BlockHandle>,
-    /// The entries of `block`, the current one last.
+    indexes: IntoIter<Listed>,
+    handles: IntoIter<Listed>,
+    /// The entries of `block`, and the index of the one after the current one.
     entries: Vec<DataBlockParsedItem>,
+    next: usize,
     block: Slice,
     key: Vec<u8>,
 }
 
+/// A block, and whether it may have keys from the end of the span on.
+type Listed = (BlockHandle, bool);
+
+impl Source<'_> {
+    /// Those of the blocks that the block `index` lists which may have keys of the span.
+    fn listed_in(&self, file: &Table, index: &BlockHandle) -> Result<IntoIter<Listed>, Error> {
+        let index = IndexBlock::new(self.blocks.load(file, index, BlockType::Index, self.budget)?);
+        let mut items = index.iter();
+        let mut listed = Vec::new();
+        if items.seek(&self.span.start, u64::MAX) {
+            for item in items {
+                let is_last = self.span.end.as_ref().is_some_and(|end| item.compare_key(end, index.as_slice()).is_ge());
+                listed.push((BlockHandle::new(item.offset, item.size), is_last));
+                if is_last {
+                    break;
+                }
+            }
+        }
+        Ok(listed.into_iter())
+    }
+}
+
 impl<'a> RunReader<'a> {
-    /// A reader before the first entry from `start` on.
-    fn new(blocks: &'a Blocks, files: &'a [Table], start: &'a [u8], age: usize) -> Self {
+    /// A reader before the first entry of the span.
+    fn new(files: &'a [Table], age: usize) -> Self {
         Self {
-            blocks,
-            start,
             age,
             file: None,
             files: files.iter(),
             indexes: IntoIter::default(),
             handles: IntoIter::default(),
             entries: Vec::new(),
+            next: 0,
             block: Slice::empty(),
             key: Vec::new(),
         }
@@ -127,17 +190,17 @@ impl<'a> RunReader<'a> {
     }
 
     fn value(&self) -> Option<&[u8]> {
-        let value = self.entries.last()?.value.as_ref()?;
+        let value = self.entries[self.next - 1].value.as_ref()?;
         Some(&self.block[value.0..value.1])
     }
 
-    /// Goes to the next entry. Returns false at the end of the run.
+    /// Goes to the next entry. Returns false at the end of the span.
     #[inline]
-    fn advance(&mut self) -> Result<bool, Error> {
-        self.entries.pop();
+    fn advance(&mut self, source: &Source<'_>) -> Result<bool, Error> {
         loop {
-            if let Some(entry) = self.entries.last() {
+            if let Some(entry) = self.entries.get(self.next) {
                 let block = &self.block[..];
+                self.next += 1;
                 self.key.clear();
                 if let Some(prefix) = &entry.prefix {
                     self.key.extend_from_slice(&block[prefix.0..prefix.1]);
@@ -145,39 +208,46 @@ impl<'a> RunReader<'a> {
                 self.key.extend_from_slice(&block[entry.key.0..entry.key.1]);
                 return Ok(true);
             }
-            if !self.load_block()? {
+            if !self.load_block(source)? {
                 return Ok(false);
             }
         }
     }
 
-    /// Decodes the next data block. Returns false if there is none.
-    fn load_block(&mut self) -> Result<bool, Error> {
-        let Some((file, handle)) = self.next_handle()? else { return Ok(false) };
-        let block = DataBlock::new(self.blocks.load(file, &handle, BlockType::Data)?);
+    /// Decodes the entries of the span in the next data block. Returns false if there is none.
+    fn load_block(&mut self, source: &Source<'_>) -> Result<bool, Error> {
+        let Some((file, (handle, is_last))) = self.next_handle(source)? else { return Ok(false) };
+        let block = DataBlock::new(source.blocks.load(file, &handle, BlockType::Data, source.budget)?);
         let mut entries = block.iter();
-        // The result says only whether the block has that very key.
-        entries.seek(self.start);
-        self.entries.extend(entries);
-        self.entries.reverse();
+        if self.key.is_empty() {
+            // The result says only whether the block has that very key.
+            entries.seek(&source.span.start);
+        }
+        self.entries.clear();
+        self.next = 0;
+        match source.span.end.as_ref().filter(|_| is_last) {
+            Some(end) => self.entries.extend(entries.take_while(|at| at.compare_key(end, block.as_slice()).is_lt())),
+            None => self.entries.extend(entries),
+        }
         self.block = block.inner.data;
+        source.budget.map_or(Ok(()), |budget| budget.spend(self.entries.len()))?;
         Ok(true)
     }
 
-    fn next_handle(&mut self) -> Result<Option<(&'a Table, BlockHandle)>, Error> {
+    fn next_handle(&mut self, source: &Source<'_>) -> Result<Option<(&'a Table, Listed)>, Error> {
         loop {
             if let Some(file) = self.file {
                 if let Some(handle) = self.handles.next() {
                     return Ok(Some((file, handle)));
                 }
-                if let Some(index) = self.indexes.next() {
-                    self.handles = self.blocks.listed_in(file, &index, self.start)?;
+                if let Some((index, _)) = self.indexes.next() {
+                    self.handles = source.listed_in(file, &index)?;
                     continue;
                 }
             }
             let Some(file) = self.files.next() else { return Ok(None) };
             self.file = Some(file);
-            let listed = self.blocks.listed_in(file, &file.regions.tli, self.start)?;
+            let listed = source.listed_in(file, &file.regions.tli)?;
             // The top-level index of a file without partitions lists the data blocks itself.
             if file.regions.index.is_some() {
                 self.indexes = listed;

@@ -3,6 +3,7 @@
 //! To start, check the directory with [`Tables::read`], which changes nothing, then call [`RowStore::open`].
 
 mod blocks;
+mod cached;
 mod code_cache;
 pub(crate) mod compactor;
 mod cursor;

@@ -4,7 +4,8 @@
 //! need none of the tree's locks. It also gives read-only access to a directory, which lsm-tree lacks: opening a tree
 //! creates and deletes files.
 
-use super::blocks::Blocks;
+use super::blocks::{Blocks, Budget, Newest};
+use super::cached::CachedTables;
 use super::code_cache::CodeCache;
 use super::cursor::RunCursor;
 use super::long_key::{may_be_unordered, restore, shorten, sort_groups, widen};
@@ -12,7 +13,7 @@ use super::manifest::{live_tables, unreadable, verify_sections, verify_table};
 use super::partition_filter::PartitionFilter;
 use super::pieces;
 use crate::snapshot::visit_all;
-use crate::{Cursor, Error, Scan, Snapshot, VectorCodes, key};
+use crate::{Cursor, Error, Scan, Snapshot, Summary, VectorCodes, key};
 use journal::BytePosition;
 use lsm_tree::merge::Merger;
 use lsm_tree::mvcc_stream::MvccStream;
@@ -20,8 +21,9 @@ use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, SeqNo, Slice, Table};
 use protocol::{Bytes, Span, TableId, VectorQuery, paranoid};
 use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Block cache size in bytes for a directory that is only checked.
 const CACHE_BYTES: u64 = 1 << 20;
@@ -32,6 +34,9 @@ pub(crate) const OPEN_FILES_MAX: usize = 32;
 
 /// How many bytes of tables [`Verify::Newest`] reads.
 const VERIFIED_MAX: u64 = 64 << 20;
+
+/// A larger top-level index may not stay in the block cache, so its file is read through lsm-tree's pinned copy.
+const CACHED_INDEX_BYTES_MAX: u32 = 256 << 10;
 
 /// A running node creates this file when it finds damage. The next start then verifies every table.
 pub(crate) const SUSPECT: &str = "SUSPECT";
@@ -61,6 +66,7 @@ pub struct Tables {
     filters: FxHashMap<u64, Arc<PartitionFilter>>,
     blocks: Blocks,
     checkpoint: u64,
+    summary: OnceLock<Arc<Summary>>,
 }
 
 impl Tables {
@@ -75,6 +81,7 @@ impl Tables {
             filters: FxHashMap::default(),
             blocks,
             checkpoint,
+            summary: OnceLock::new(),
         }
     }
 
@@ -182,6 +189,11 @@ fn newest(mut entries: impl Iterator<Item = Result<Option<InternalValue>, Error>
     }))
 }
 
+/// Whether only [`Snapshot::scan`] can read an entry, because its key is shortened or its value is in pieces.
+pub(super) fn is_unusual(stored: &[u8], value: Option<&[u8]>) -> bool {
+    may_be_unordered(stored) || value.is_some_and(pieces::is_head)
+}
+
 fn unshorten(entry: &InternalValue) -> (Bytes, Bytes) {
     match restore(&entry.key.user_key, &entry.value) {
         Some((key, value)) => (key.into(), Bytes::copy_of(value)),
@@ -225,6 +237,21 @@ impl Tables {
         };
         let within = runs.map(move |tables| &tables[..tables.partition_point(is_below_end)]);
         within.filter(move |tables| tables.iter().any(may_have))
+    }
+
+    /// `None` if only [`Snapshot::scan`] can read `span`.
+    pub(super) fn newest_in<'a>(
+        &'a self,
+        span: &Span,
+        budget: Option<&'a Budget>,
+    ) -> Result<Option<Newest<'a>>, Error> {
+        let runs: SmallVec<_, 8> = self.files_in(span).collect();
+        let has_large_index = |files: &&[Table]| files[0].regions.tli.size() > CACHED_INDEX_BYTES_MAX;
+        let is_long = [Some(&span.start), span.end.as_ref()].into_iter().flatten().any(|key| may_be_unordered(key));
+        if is_long || runs.iter().any(has_large_index) {
+            return Ok(None);
+        }
+        Newest::new(&self.blocks, runs.into_iter(), span, budget).map(Some)
     }
 
     /// The entries of each run that has stored keys of `span`.
@@ -283,21 +310,33 @@ impl Snapshot for Tables {
     }
 
     fn visit(&self, span: &Span, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Error> {
-        if span.is_empty() || widen(span) != *span {
-            return visit_all(self.scan(span, false), visit);
+        if span.is_empty() {
+            return Ok(());
         }
-        // The first key that only a scan can read.
-        let mut unusual = None;
-        self.blocks.visit_newest(self.files_in(span), span, |stored, value| {
-            if may_be_unordered(stored) || value.is_some_and(pieces::is_head) {
-                unusual = Some(Bytes::copy_of(stored));
-                return false;
+        let Some(mut newest) = self.newest_in(span, None)? else { return visit_all(self.scan(span, false), visit) };
+        while let Some((stored, value)) = newest.next()? {
+            if is_unusual(stored, value) {
+                let start = widen(&Span { start: Bytes::copy_of(stored), end: None }).start;
+                drop(newest);
+                return visit_all(self.scan(&Span { start, end: span.end.clone() }, false), visit);
             }
-            value.is_none_or(|value| visit(stored, value))
-        })?;
-        let Some(start) = unusual else { return Ok(()) };
-        let start = widen(&Span { start, end: None }).start;
-        visit_all(self.scan(&Span { start, end: span.end.clone() }, false), visit)
+            if value.is_some_and(|value| !visit(stored, value)) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn summary(&self) -> Result<Arc<Summary>, Error> {
+        if let Some(summary) = self.summary.get() {
+            return Ok(Arc::clone(summary));
+        }
+        let summary = Arc::new(Summary::read(self)?);
+        Ok(Arc::clone(self.summary.get_or_init(|| summary)))
+    }
+
+    fn cached(&self) -> Option<Box<dyn Snapshot + '_>> {
+        Some(Box::new(CachedTables::new(self, Arc::clone(self.summary.get()?))))
     }
 
     fn vector_codes(

@@ -9,7 +9,7 @@ use super::merge_filter::{MergeControl, MergeFilters};
 use super::pieces;
 use super::quarantine::move_stray_files;
 use super::tables::{OPEN_FILES_MAX, SUSPECT, Tables};
-use crate::{Change, Error, RowSizes, Summary, key};
+use crate::{Change, Error, RowSizes, Snapshot, Summary, key};
 use journal::DirLock;
 use lsm_tree::config::{BlockSizePolicy, CompressionPolicy, PinningPolicy};
 use lsm_tree::table::Writer;
@@ -154,7 +154,7 @@ impl Tree {
     /// Makes lsm-tree's latest version the current one.
     fn publish(&self, (checkpoint, snapshots): &mut (u64, Vec<Weak<Tables>>)) -> Result<(), Error> {
         let tables = Arc::new(self.latest_tables(*checkpoint));
-        let summary = Arc::new(Summary::read(&*tables)?);
+        let summary = tables.summary()?;
         snapshots.retain(|snapshot| snapshot.strong_count() > 0);
         snapshots.push(Arc::downgrade(&tables));
         lock(&self.control.dropped).clone_from(&summary.dropped);

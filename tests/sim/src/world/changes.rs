@@ -223,12 +223,12 @@ impl World<'_> {
 
     pub(super) fn list_for_tables(&mut self, node: NodeId, ticket: u64, list: ListKeys) {
         let request = self.request_for(Purpose::Tables(ticket));
-        self.give_coordinator(node, CoordinatorInput::List { request, list, body: None });
+        self.give_coordinator(node, CoordinatorInput::List { request, list, body: None, names_deps: false });
     }
 
     pub(super) fn list_for_builder(&mut self, node: NodeId, ticket: u64, list: ListKeys) {
         let request = self.request_for(Purpose::Build(ticket));
-        self.give_coordinator(node, CoordinatorInput::List { request, list, body: None });
+        self.give_coordinator(node, CoordinatorInput::List { request, list, body: None, names_deps: false });
     }
 
     pub(super) fn on_change_listed(&mut self, request: RequestId, listed: Result<RangeRead, NotApplied>) {

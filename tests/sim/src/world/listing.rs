@@ -143,7 +143,8 @@ impl World<'_> {
         let pending = PendingListing { node, list: list.clone(), written, invoke: self.events, has_body };
         self.listings.open.insert(request, pending);
         self.trace.say(self.time, || format!("** list {list:?} at {node}"));
-        self.give_coordinator(node, CoordinatorInput::List { request, list, body });
+        let names_deps = !self.listings.last.is_multiple_of(4);
+        self.give_coordinator(node, CoordinatorInput::List { request, list, body, names_deps });
     }
 
     pub(super) fn listed(&mut self, request: RequestId, listed: Result<RangeRead, NotApplied>) {

@@ -111,6 +111,22 @@ pub(crate) fn range_read_ends_where_the_named_writes_end() {
 }
 
 #[test]
+fn index_query_takes_one_round_if_the_replicas_list_the_same_keys() {
+    // Node 3 misses a write to a key that it has, and then to one that it lacks.
+    for (missed, read, further_rounds) in [(0b0001, 2, false), (0b1000, 3, true)] {
+        let mut script = with_a_lagging_reader(missed);
+        let is_reply = |m: Seen| m.from == 1 && ["ListedWithDeps", "RangeDeps"].contains(&m.name);
+        rule(&mut script, move |m| hold_if(m.to == 3 && m.from != 3 && !is_reply(m)));
+        script.read_by_index(3);
+        script.run_for(100);
+        assert_eq!(script.counters().get("partition read in a range"), read);
+        assert_eq!(sent(&script, "GetRangeDeps") > 0, further_rounds);
+        script.release();
+        script.finish();
+    }
+}
+
+#[test]
 fn range_read_lists_the_partitions_if_its_reader_is_silent() {
     let mut script = with_a_lagging_reader(0b001);
     rule(&mut script, |m| drop_if(m.name == "ReadRange"));
