@@ -235,5 +235,5 @@ fn a_job_copies_a_number_of_zero_bytes() {
     world.build("CREATE JOB one AS INSERT INTO copy SELECT p, c, a FROM t");
     world.build("CREATE JOB two AS UPDATE copy SET other = a");
     let rows = world.rows_of("SELECT intAsBlob(a), intAsBlob(other) FROM copy WHERE p = 1");
-    assert_eq!(rows, [["0x", "0x"], ["0x00000065", "0x00000065"]]);
+    assert_eq!(rows, [["", ""], ["00000065", "00000065"]]);
 }

@@ -220,6 +220,30 @@ fn rows_are_compressed() {
 }
 
 #[test]
+fn only_a_small_read_of_cached_blocks_needs_no_thread() {
+    let dir = TempDir::new();
+    let mut node = Node::open(&dir);
+    node.write(&key(1, 1), put(0, NEVER, b"small"));
+    (0..5000).for_each(|number| node.write(&key(1, 2), put(number, NEVER, b"wide")));
+    node.checkpoint().expect("the data becomes durable");
+    let mut read_twice = |key: Key| {
+        let expected = node.read(&key, false).unwrap();
+        // Only a scan or an index query brings the top-level index of a file into the block cache.
+        node.store.snapshot().visit(&Span::default(), &mut |_, _| true).unwrap();
+        let query = query(select(0, u32::MAX, false, u32::MAX), &key, node.time);
+        let Started::Job(mut job) = node.rows.start(query, || node.store.snapshot()) else { panic!("no cache") };
+        let cached = job.run_cached();
+        let needs_thread = cached.is_none();
+        let answer = node.rows.finish(cached.unwrap_or_else(|| job.run())).unwrap();
+        assert!(matches!(answer, RowAnswer::Data { data, .. } if *data[0].1 == expected));
+        needs_thread
+    };
+    // A merge may replace the file meanwhile.
+    assert!((0..100).any(|_| !read_twice(key(1, 1))));
+    assert!(read_twice(key(1, 2)));
+}
+
+#[test]
 fn a_snapshot_outlives_the_merge_of_its_files() {
     let dir = TempDir::new();
     let mut node = Node::on(&RowOptions { block_cache_bytes: 0, ..dir.0.clone() }, Arc::new(RealDisk));
