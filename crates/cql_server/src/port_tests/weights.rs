@@ -293,27 +293,6 @@ fn a_large_plan_and_a_long_text_after_a_schema_change_are_prepared_aside() {
 }
 
 #[test]
-fn a_result_of_many_small_values_is_limited_by_the_memory_of_the_node() {
-    for (scan_max_bytes, is_served) in [(33 << 20, false), (96 << 20, true)] {
-        let config = PortConfig { scan_max_bytes, result_max_bytes: 4 << 20, ..PortConfig::default() };
-        with_port(config, async |port| {
-            let mut client = Client::with_table(&port, 4).await;
-            // A null takes four bytes, which result_max does not count.
-            for key in 0..2200 {
-                assert_eq!(client.query(&format!("INSERT INTO k.t (a) VALUES ({key})")).await.kind(), 1);
-            }
-            port.group.set_short_of_memory(true);
-            let body = client.query(&format!("SELECT {} FROM k.t", ["b"; 4000].join(","))).await.body;
-            if is_served {
-                assert!(body.len() > 2200 * 4000 * 4);
-            } else {
-                assert!(body.ends_with(b"raise [node] memory_max"));
-            }
-        });
-    }
-}
-
-#[test]
 fn a_long_statement_is_not_bound_while_another_request_waits() {
     with_port(PortConfig::default(), async |port| {
         let mut client = Client::with_table(&port, 4).await;
@@ -331,4 +310,29 @@ fn a_long_statement_is_not_bound_while_another_request_waits() {
         drop(turn);
         assert_eq!([client.receive().await.kind(), client.receive().await.kind()], [1, 2]);
     });
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    fn a_result_of_many_small_values_is_limited_by_the_memory_of_the_node() {
+        for (scan_max_bytes, is_served) in [(33 << 20, false), (96 << 20, true)] {
+            let config = PortConfig { scan_max_bytes, result_max_bytes: 4 << 20, ..PortConfig::default() };
+            with_port(config, async |port| {
+                let mut client = Client::with_table(&port, 4).await;
+                // A null takes four bytes, which result_max does not count.
+                for key in 0..2200 {
+                    assert_eq!(client.query(&format!("INSERT INTO k.t (a) VALUES ({key})")).await.kind(), 1);
+                }
+                port.group.set_short_of_memory(true);
+                let body = client.query(&format!("SELECT {} FROM k.t", ["b"; 4000].join(","))).await.body;
+                if is_served {
+                    assert!(body.len() > 2200 * 4000 * 4);
+                } else {
+                    assert!(body.ends_with(b"raise [node] memory_max"));
+                }
+            });
+        }
+    }
 }
