@@ -18,7 +18,7 @@ impl<H: Hooks> CommandStore<H> {
 
     /// Answers [`protocol::message::ListWithDeps`] once the rows have listed their keys.
     pub(super) fn name_listed_writes(&self, turn: &mut Turn<'_>, reply_to: ReplyTo, listed: KeysListed) {
-        // The store may have given up keys, with their writes, since the request arrived.
+        // The store may have dropped keys, with their writes, since the request arrived.
         if reply_to.txn_id.epoch() < self.config.topology.reshaped() {
             return self.refuse(turn, reply_to, "the topology has changed");
         }

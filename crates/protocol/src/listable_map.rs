@@ -8,7 +8,7 @@ use crate::key_map::KeyMap;
 use crate::message::ListKeys;
 use std::ops::Deref;
 
-/// It reads like its map.
+/// A map with a mark for each entry. Reads go to the map through `Deref`.
 #[derive(Clone, Debug)]
 pub struct ListableMap<V> {
     map: KeyMap<V>,

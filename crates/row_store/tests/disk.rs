@@ -224,7 +224,9 @@ fn only_a_small_read_of_cached_blocks_needs_no_thread() {
     let dir = TempDir::new();
     let mut node = Node::open(&dir);
     node.write(&key(1, 1), put(0, NEVER, b"small"));
-    (0..5000).for_each(|number| node.write(&key(1, 2), put(number, NEVER, b"wide")));
+    for number in 0..5000 {
+        node.write(&key(1, 2), put(number, NEVER, b"wide"));
+    }
     node.checkpoint().expect("the data becomes durable");
     let mut read_twice = |key: Key| {
         let expected = node.read(&key, false).unwrap();
