@@ -257,8 +257,16 @@ fn the_name_of_a_table_returns_only_with_compatible_types() {
     assert_refused(&mut world, &misread);
     world.ok("DROP TABLE old");
     assert_refused(&mut world, &misread);
+    world.ok("PURGE TABLE old");
+    assert_refused(&mut world, &misread);
     world.ok("ALTER TABLE wider RENAME TO t");
-    world.ok("DROP TABLE t");
-    world.ok("PURGE ALL");
-    world.ok("ALTER TABLE floats RENAME TO t");
+    world.ok("ALTER TABLE t RENAME TO second");
+    world.ok("ALTER TABLE second RENAME TO third");
+    assert_refused(&mut world, &[("ALTER TABLE floats RENAME TO t", "type bigint")]);
+
+    world.ok("CREATE TABLE unkept (k int PRIMARY KEY, v int) WITH allow_auto_snapshot = false");
+    world.ok("DROP TABLE unkept");
+    assert_refused(&mut world, &[("ALTER TABLE floats RENAME TO unkept", "type int")]);
+    world.ok("ALTER TABLE floats RENAME COLUMN v TO amount");
+    world.ok("ALTER TABLE floats RENAME TO unkept");
 }

@@ -1,15 +1,12 @@
 //! The columns that a table has had, for `system_schema.dropped_columns`. Each is an option that no statement can name.
 
-use super::{Column, ColumnKind, Schema, Table};
+use super::{Column, ColumnKind, Table};
 
 /// The name of the column follows. The value is the time, the kind and the type, with spaces between them.
 const OPTION_PREFIX: &str = "dropped:";
 
 /// A name that a column has had before a RENAME follows. The value is its type.
 const RENAMED_PREFIX: &str = "renamed:";
-
-/// The name that a table had before its last RENAME.
-pub(crate) const FORMER_NAME: &str = "former:name";
 
 /// The last column of its name that was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,7 +22,7 @@ pub struct DroppedColumn<'t> {
 }
 
 /// Whether each value of the type with the CQL name `old` keeps its meaning as one of the type `new`.
-fn is_same_encoding(old: &str, new: &str) -> bool {
+pub(crate) fn is_same_encoding(old: &str, new: &str) -> bool {
     let is_frozen =
         |frozen: &str, other: &str| frozen.strip_prefix("frozen<").and_then(|of| of.strip_suffix('>')) == Some(other);
     old == new
@@ -39,34 +36,6 @@ fn is_same_encoding(old: &str, new: &str) -> bool {
                 | ("bigint", "timestamp")
                 | ("timestamp", "bigint")
         )
-}
-
-impl Schema {
-    /// Fails if `table` would misread the bound values of statements that were prepared for another table of its name,
-    /// which was renamed or can still be undropped. See [`Table::check_added_again`].
-    pub(crate) fn check_name_reused(&self, keyspace: &str, table: &Table) -> Result<(), String> {
-        let name = &table.name;
-        let of = &self.keyspaces[keyspace];
-        let retained = self.retention.tables().filter(|(owner, _)| owner.id == of.id).map(|(_, other)| other);
-        let had_name = |other: &&Table| other.name == *name || other.options.get(FORMER_NAME) == Some(name);
-        for other in of.tables.values().chain(retained).filter(|other| other.id != table.id).filter(had_name) {
-            for old in &other.columns {
-                let Some(new) = table.column(&old.name) else { continue };
-                // A value of a wider or narrower type is refused or keeps its meaning.
-                let is_safe = old.ty.widens_to(&new.ty) || new.ty.widens_to(&old.ty);
-                let (old_type, new_type) = (old.ty.cql_name(), new.ty.cql_name());
-                if !is_safe && !is_same_encoding(&old_type, &new_type) {
-                    return Err(format!(
-                        "the previous table {keyspace}.{name} had column {} with type {old_type}, and a running \
-                         application would still send such values for the new {new_type}; choose another name for the \
-                         table or the column, or drop and purge the previous table once no application uses its types",
-                        old.name
-                    ));
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Table {

@@ -13,6 +13,7 @@ mod difference;
 mod dropped;
 pub(crate) mod feed;
 mod fence;
+mod former;
 mod index;
 pub mod index_terms;
 mod job;

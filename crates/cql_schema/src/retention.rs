@@ -4,6 +4,7 @@
 //! its rows waits, and the replication group of a dropped keyspace stays placed, so that the rows follow every move.
 
 use crate::ddl::{Ddl, Purge};
+use crate::former::FormerColumn;
 use crate::{Keyspace, Schema, Table};
 use imbl::Vector;
 use protocol::{Micros, TableId};
@@ -19,6 +20,8 @@ pub struct Retention {
     pub entries: Vector<Retained>,
     /// The number of table ids that UNDROP has returned so far.
     pub returned: u64,
+    /// The oldest comes first.
+    pub(crate) former: Vector<FormerColumn>,
 }
 
 /// What one statement has removed.
@@ -66,7 +69,7 @@ impl Retained {
 
 impl Retention {
     pub(crate) fn is_unused(&self) -> bool {
-        self.entries.is_empty() && self.returned == 0
+        self.entries.is_empty() && self.returned == 0 && self.former.is_empty()
     }
 
     /// The tables whose rows stay, each with its keyspace.

@@ -3,7 +3,6 @@
 
 use super::alter::unknown;
 use super::{Change, ChangeKind, exists, invalid};
-use crate::dropped::FORMER_NAME;
 use crate::view::BASE;
 use crate::{Column, ColumnKind, JobWork, Schema, Table};
 use cql_value::Type;
@@ -67,8 +66,9 @@ impl Schema {
         if table.mode_change().is_some() {
             return Err(invalid(format!("table {keyspace}.{name} is changing its mode; rename it afterwards")));
         }
-        let mut table = Table { name: to.to_owned(), ..table.clone() };
-        table.options.insert(FORMER_NAME.to_owned(), name.to_owned());
+        let mut table = table.clone();
+        self.record_former(keyspace, &table);
+        to.clone_into(&mut table.name);
         self.check_name_reused(keyspace, &table).map_err(invalid)?;
         let tables = &mut self.keyspace_mut(keyspace)?.tables;
         for view in table.view_names() {

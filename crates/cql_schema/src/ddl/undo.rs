@@ -43,9 +43,10 @@ pub enum Purge {
 }
 
 impl Ddl {
-    /// If the statement removes rows that can be kept: the same, with the time from which they are.
+    /// If the statement removes rows that can be kept, or a table's name: the same, with its time.
     pub fn retaining_from(&self, schema: &Schema, at: Micros) -> Option<Self> {
-        schema.removed_by(self).map(|_| Self::Retaining(Box::new(self.clone()), at))
+        let leaves_a_record = matches!(self, Self::DropTable { .. }) || schema.removed_by(self).is_some();
+        leaves_a_record.then(|| Self::Retaining(Box::new(self.clone()), at))
     }
 
     /// What an UNDROP does not bring back.
@@ -75,6 +76,11 @@ impl Table {
 impl Schema {
     /// Keeps what `ddl`, which has made this schema of `old`, has removed.
     pub(super) fn retain(&mut self, old: &Self, ddl: &Ddl, at: Micros) {
+        if let Ddl::DropTable { keyspace, name, .. } = ddl
+            && let Some(table) = old.table(keyspace, name)
+        {
+            self.record_former(keyspace, table);
+        }
         let Some((removal, mut keyspace)) = old.removed_by(ddl) else { return };
         for name in Vec::from_iter(keyspace.tables.keys().cloned()) {
             if keyspace.tables[&name].build().quoting_reason().is_some() {
@@ -174,7 +180,7 @@ impl Schema {
         self.retention.returned += retained.tables.len() as u64;
         if let Some(table) = table {
             let renamed = retained.with_only(&retained.tables[table], name);
-            if name != table && !is_taken {
+            if !is_taken {
                 self.check_name_reused(keyspace, &renamed.tables[name]).map_err(invalid)?;
             }
             self.return_tables(keyspace, &renamed)?;
