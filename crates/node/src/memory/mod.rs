@@ -11,12 +11,16 @@
 pub mod guard;
 pub mod host;
 mod medium;
+mod recent;
+
+pub(crate) use recent::RecentBlocks;
 
 use libmimalloc_sys::{
     mi_collect, mi_option_allow_thp, mi_option_arena_purge_min_size, mi_option_purge_delay, mi_option_set_default,
     mi_option_t,
 };
 use mimalloc::MiMalloc;
+use recent::Class;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::c_long;
 
@@ -24,15 +28,24 @@ use std::ffi::c_long;
 pub struct Allocator;
 
 // SAFETY: the size of a block decides whether the system or mimalloc owns it, and `realloc` moves it if that changes.
+// Every block whose layout has a `Class` is allocated with the layout of that class, so it fits all layouts of the class.
 #[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if medium::has(layout) { unsafe { System.alloc(layout) } } else { unsafe { MiMalloc.alloc(layout) } }
+        if let Some(class) = Class::of(layout) {
+            class.pop().unwrap_or_else(|| unsafe { MiMalloc.alloc(class.layout()) })
+        } else if medium::has(layout) {
+            unsafe { System.alloc(layout) }
+        } else {
+            unsafe { MiMalloc.alloc(layout) }
+        }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        if medium::has(layout) {
+        if let Some(class) = Class::of(layout) {
+            unsafe { MiMalloc.alloc_zeroed(class.layout()) }
+        } else if medium::has(layout) {
             unsafe { System.alloc_zeroed(layout) }
         } else {
             unsafe { MiMalloc.alloc_zeroed(layout) }
@@ -41,18 +54,21 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        if medium::has(layout) {
-            unsafe { System.dealloc(pointer, layout) }
-        } else {
-            unsafe { MiMalloc.dealloc(pointer, layout) }
+        match Class::of(layout) {
+            Some(class) => unsafe { class.push(pointer) },
+            None if medium::has(layout) => unsafe { System.dealloc(pointer, layout) },
+            None => unsafe { MiMalloc.dealloc(pointer, layout) },
         }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let new = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
-        if medium::has(layout) && medium::has(new) {
+        let class = Class::of(new);
+        if class.is_some() && class == Class::of(layout) {
+            pointer
+        } else if medium::has(layout) && medium::has(new) {
             unsafe { System.realloc(pointer, layout, size) }
-        } else if medium::has(layout) || medium::has(new) {
+        } else if class.is_some() || medium::has(layout) || medium::has(new) {
             let moved = unsafe { self.alloc(new) };
             if !moved.is_null() {
                 unsafe {
@@ -125,6 +141,7 @@ mod tests {
     #[test]
     #[expect(unsafe_code, reason = "the test calls GlobalAlloc directly")]
     fn blocks_are_aligned_and_keep_their_bytes_when_they_grow() {
+        let _recent = RecentBlocks::keep();
         for align in [1, 2, 4, 8, 16, 32, 64, 4096] {
             for size in (1..200).chain([1000, 1001, 5000, 20_000, 70_000, 300_000, 3_000_000]) {
                 let layout = Layout::from_size_align(size, align).unwrap();

@@ -4,6 +4,7 @@ use super::switch::{SharedSwitch, Switch, SwitchContext, route_and_run};
 use super::{Batcher, ClaimService, ToPort, ToWorker, Worker, Workers};
 use crate::clock::Clock;
 use crate::failpoint;
+use crate::memory::RecentBlocks;
 use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
 use crate::quorum_service::{QuorumService, Transactor};
@@ -115,6 +116,7 @@ impl Parts {
             admission: Arc::clone(admission),
             port: Arc::clone(&self.port),
             time: *time,
+            _recent_blocks: RecentBlocks::keep(),
         };
         let worker = Rc::new(worker);
         worker.quorum.set_worker(&(Rc::clone(&worker) as Rc<dyn Transactor>));

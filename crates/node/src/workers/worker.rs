@@ -5,6 +5,7 @@ use super::switch::SharedSwitch;
 use super::{Batcher, ClaimService, Services, ToPort, WorkerHandle, Workers};
 use crate::clock::Clock;
 use crate::counters::End;
+use crate::memory::RecentBlocks;
 use crate::peers::ClusterView;
 use crate::peers::admission::Admission;
 use crate::quorum_service::QuorumService;
@@ -62,6 +63,7 @@ pub(crate) struct Worker {
     pub(crate) admission: Arc<Admission>,
     pub(crate) port: Arc<cql_server::PortGroup>,
     pub(crate) time: Clock,
+    pub(super) _recent_blocks: RecentBlocks,
 }
 
 impl Worker {
