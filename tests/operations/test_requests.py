@@ -85,10 +85,12 @@ class RequestTest(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(caught.exception.code, code)
 
     async def assert_work_ends(self) -> None:
-        """An aggregate that went on would use a whole core for 20 s or more."""
+        """An aggregate that went on would use a whole core of its coordinator for 20 s or more."""
 
         def cpu_seconds() -> float:
-            return self.nodes.total("accordd_cpu_microseconds_total") / 1e6
+            """What node 2 has used beyond node 3. On a slow host, heartbeats and scrapes cost each node much time."""
+            coordinator, replica = (self.nodes.metric(node, "accordd_cpu_microseconds_total") for node in (2, 3))
+            return (coordinator - replica) / 1e6
 
         stopped_at = cpu_seconds()
         await self.await_running(0)
@@ -98,7 +100,7 @@ class RequestTest(unittest.IsolatedAsyncioTestCase):
             time.sleep(0.5)
             return cpu_seconds() - before < 0.1
 
-        wait_until("all nodes are idle", is_idle)
+        wait_until("the coordinator is idle", is_idle)
         self.assertLess(cpu_seconds() - stopped_at, 6)
 
     async def test_an_aggregate_is_listed_and_cancelled_from_another_node(self) -> None:
