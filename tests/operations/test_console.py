@@ -104,6 +104,7 @@ class PageTest(OperationsTest):
         page.goto(f"http://{HOST}:{nodes.metrics_port(1)}/")
         expect(page.locator("#health")).to_have_text("ready")
         expect(page.locator("#subtitle")).to_have_text(f"node 1 · {self.box.run('--version').strip()}")
+        expect(page.locator("#outlook")).to_have_text("no single failure stops writes")
         expect(page.locator("#ring circle")).to_have_count(3)
         expect(page.locator("#caught")).to_be_hidden()
 
@@ -112,7 +113,7 @@ class PageTest(OperationsTest):
         writer = self.box.spawn("writes.log", "cql", f"--contact={nodes.contact(2)}", *nodes.login, "--file=writes.cql")
         expect(page.locator("#vitals")).to_contain_text(re.compile(r"%.*iB.*iB.*1: [\d.]+ .?s, 2: "))
         expect(page.locator("#hot code").first).to_have_text(f'a = "{MARKUP}", b = 7')
-        expect(page.locator("#throughput .legend")).to_have_text(re.compile("applied [1-9]"))
+        expect(page.locator("#throughput .legend")).to_have_text(re.compile("succeeded [1-9]"))
         expect(page.locator("#latency .legend")).to_have_text(re.compile(r"median \d"))
         # A selection holds the cards still, but not the health.
         page.locator("section h2").first.select_text()
@@ -123,6 +124,7 @@ class PageTest(OperationsTest):
         expect(page.locator("#nodes .warn")).to_have_text("unreachable")
         expect(page.locator("#problems")).to_contain_text("node 3 does not answer node 1")
         expect(page.locator("#silent")).to_be_empty()
+        expect(page.locator("#outlook")).to_have_text("1 of 3 nodes down: losing node 1 or 2 stops writes")
         self.finish(page, "cluster")
         history = page.request.get(f"{page.url}/cluster/overview").json()["nodes"][0]["report"]["history"]
         self.assertGreater(history[0]["at_ms"], began_s * 1000)
@@ -132,6 +134,24 @@ class PageTest(OperationsTest):
         writer.kill()
         nodes.kill(1)
         expect(page.locator("#health")).to_contain_text("no answer from the node")
+
+    def test_a_job_is_shown_and_each_request_counts_once(self) -> None:
+        nodes = Nodes(self.box, "one", 1).start()
+        nodes.cql(
+            f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY, v int);"
+            "CREATE TABLE k.q (p int PRIMARY KEY) WITH transactional_mode = 'off';"
+            + "".join(f"INSERT INTO k.t (p, v) VALUES ({key}, 0);" for key in range(300))
+        )
+        nodes.cql("CREATE JOB slow WITH rows_per_second = 1 AS UPDATE k.t SET v = 1 WHERE v = 0")
+        page = self.browse()
+        page.goto(f"http://{HOST}:{nodes.metrics_port(1)}/console")
+        expect(page.locator("#work")).to_contain_text(re.compile(r"job k\.slow\s*running, \d+ %"))
+        # The job's transactions are no requests.
+        expect(page.locator("#throughput .legend")).to_contain_text("succeeded 0failed 0")
+        (self.box.dir / "writes.cql").write_text("INSERT INTO k.q (p) VALUES (1);\n" * 100_000)
+        self.box.spawn("writes.log", "cql", *nodes.contacts(), "--file=writes.cql")
+        expect(page.locator("#throughput .legend")).to_have_text(re.compile("succeeded [1-9]"))
+        self.finish(page, "job")
 
     def test_the_lists_cover_all_nodes_and_show_user_text_as_text(self) -> None:
         settings = '[statistics]\nslow_threshold = "1us"\n[rows]\ncheckpoint_period = "200ms"\n'
@@ -158,6 +178,7 @@ class PageTest(OperationsTest):
         cells = page.locator("#statements tr", has_text=shown).locator("td")
         expect(cells.nth(0)).to_have_text(f"{shown}role {MARKUP}")
         expect(cells.nth(2)).to_have_text("7")
+        expect(cells.nth(-2)).to_have_text("1")
         expect(cells.last).to_have_text("ephemeral")
         expect(page.locator("#statements")).to_contain_text("PASSWORD = ***")
         expect(page.locator("#statements")).not_to_contain_text("private")
@@ -230,7 +251,7 @@ class PageTest(OperationsTest):
         hot = {"table": "t" * 200, "partition": "abridged", "rate": 1, "unfinished": 0}
         report["hot"] = [hot | {"token": "1"}, hot | {"token": "2"}]
         rates = {"fast": 5, "medium": 0, "slow": 0, "ephemeral": 0, "recovery": 0, "failed": 0}
-        report["history"] = [{"at_ms": 1e12, "rates": rates, "p50_us": 1, "p99_us": 1}]
+        report["history"] = [{"at_ms": 1e12, "rates": rates, "succeeded": 5, "p50_us": 1, "p99_us": 1}]
         other = {"id": 2, "report": report, "error": None}
         state["nodes"].append(other)
         page = self.browse(color_scheme="dark")
@@ -247,7 +268,7 @@ class PageTest(OperationsTest):
         other |= {"report": None, "error": "it was silent"}
         expect(page.locator("#health")).to_have_text("degraded")
         expect(page.locator("#silent")).to_have_text("Node 2 did not answer: it was silent.")
-        expect(page.locator("#throughput .legend")).to_contain_text("applied 10")
+        expect(page.locator("#throughput .legend")).to_contain_text("succeeded 10")
         self.finish(page, "blocked")
 
         partition = {"key": None, "token": "-9223372036854775807", "entries": 1, "bytes": 2048}

@@ -1,9 +1,10 @@
 """The regions of `accordd dev`, and the links between them."""
 
+import json
 import subprocess
 import time
 
-from .support import HOST, TIMEOUT_S, OperationsTest, wait_until
+from .support import HOST, TIMEOUT_S, OperationsTest, get, wait_until
 
 ROUND_TRIP_S = 0.1
 REGIONS = ("--regions=east,west=1,north", "--round-trip=100ms")
@@ -31,6 +32,10 @@ class RegionsTest(OperationsTest):
     def succeeds(self, node: int, text: str) -> bool:
         return self.box.attempt(*self.shell(node, text)).returncode == 0
 
+    def outlook(self) -> list[str]:
+        lines: list[str] = json.loads(get(self.port + 1000, "/console/cluster/clients")[1])["outlook"]
+        return lines
+
     def assert_writes_cross_regions(self, node: int) -> None:
         began = time.monotonic()
         self.cql(node, "".join(f"INSERT INTO k.t (p) VALUES ({key});" for key in range(100, 120)))
@@ -47,6 +52,12 @@ class RegionsTest(OperationsTest):
         self.assert_fails(2, "the regions are east, north, west", "dev", "cut", "south")
         self.box.run("dev", "cut", "north")
         self.cql(1, "INSERT INTO k.t (p) VALUES (1)")
+        outlook = [
+            "no node of data centre north answers",
+            "1 of 3 nodes down: losing node 1 or 2 stops writes",
+            *(f"losing data centre {name} stops logins and DDL, and writes to k" for name in ("east", "west")),
+        ]
+        wait_until("the console says what the cut costs", lambda: self.outlook() == outlook)
         self.assertFalse(self.succeeds(3, "SELECT p FROM k.t WHERE p = 1"))
         self.box.run("dev", "heal", "--dir=accordd-dev")
         wait_until("north serves again", lambda: self.succeeds(3, "SELECT p FROM k.t WHERE p = 1"))

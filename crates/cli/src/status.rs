@@ -8,7 +8,6 @@ mod capture;
 mod caught;
 mod problems;
 mod query;
-mod risk;
 mod safe_to_stop;
 mod screen;
 mod sites;
@@ -19,15 +18,13 @@ use capture::Capture;
 use caught::Caught;
 use client_args::SecurityArgs;
 use node::Error;
-use node::verdict::Condition;
+use node::verdict::{Condition, CriticalSite, Risk, risk};
 use operator::with_tls_defaults;
 use protocol::{Epoch, NodeId, Token, Topology};
 use query::{Link, Member, NodeStatus, Peer, Target, query};
-use risk::{Risk, risk};
 use safe_to_stop::StopCheck;
 use serde::Serialize;
 use settings::Config;
-use sites::CriticalSite;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -266,7 +263,8 @@ impl Level {
 impl Report {
     fn of(cluster: String, topology: &Topology, nodes: Vec<NodeStatus>) -> Self {
         let up = nodes.iter().filter(|node| node.up).count();
-        let writes = risk(topology, &nodes);
+        let observed = Vec::from_iter(nodes.iter().map(NodeStatus::observed));
+        let writes = risk(topology, &observed);
         let level = if up == 0 { Level::Unreachable } else { Level::Well };
         let (down, caught_lying) = (nodes.len() - up, Caught::all(&nodes));
         // The lowest node that is up copies, so it knows best what a change waits for.
@@ -277,7 +275,7 @@ impl Report {
             up,
             down,
             writes,
-            critical_sites: CriticalSite::all(nodes.iter()),
+            critical_sites: CriticalSite::all(&observed),
             problems: Vec::new(),
             warnings: agreement::warnings(&nodes),
             caught_lying,

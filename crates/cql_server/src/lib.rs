@@ -72,5 +72,5 @@ pub use security::lease::WAITS_FOR_NODES;
 pub use security::login::CANNOT_CHECK_LOGINS;
 pub use security::{Caller, Security};
 pub use snapshots::SnapshotLimits;
-pub use statistics::{Call, Label, SlowStatement, StatementTotals, Statistics, StatisticsConfig, Totals};
+pub use statistics::{Answers, Call, Label, SlowStatement, StatementTotals, Statistics, StatisticsConfig, Totals};
 pub use system::feed::FeedQuery;

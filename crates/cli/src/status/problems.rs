@@ -57,7 +57,7 @@ fn is_shown(problem: &Problem, reporter: &NodeStatus, nodes: &[NodeStatus]) -> b
         return subject.is_some_and(|node| node.has(Condition::CannotServe));
     }
     if problem.is(Condition::NodeRefusing) {
-        return subject.is_some_and(NodeStatus::refuses_writes);
+        return subject.is_some_and(|node| node.observed().refuses_writes());
     }
     if problem.is(Condition::CaughtLying) {
         return reporter.figures.as_ref().is_some_and(|figures| !figures.caught_lying.is_empty());

@@ -2,12 +2,12 @@
 
 use super::capture::Capture;
 use super::problems::Problem;
-use super::sites::{self, Dependence};
+use super::sites;
 use super::vitals::Vitals;
 use client::{ConnectOptions, Connection, ErrorCode, RequestOptions, Row, Rows};
 use client_args::Security;
 use cql_server::{CANNOT_CHECK_LOGINS, WAITS_FOR_NODES};
-use node::verdict::{Condition, Level, TAKES_NO_WRITES, not_normal};
+use node::verdict::{Condition, Dependence, Level, Observed};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -135,16 +135,18 @@ pub(super) struct Member {
 }
 
 impl NodeStatus {
-    /// Whether the node counts towards quorums. A fenced node does not, until it has streamed its rows again.
-    pub(super) fn votes(&self) -> bool {
-        let is_fenced = ["fencing", "fenced", "rejoining"].iter().any(|state| self.reason == Some(not_normal(state)));
-        self.up && !is_fenced && !self.is_hung() && !self.has(Condition::NotAdmitted)
-    }
-
-    /// Whether the node says that its own disk or one of its workers hangs.
-    pub(super) fn is_hung(&self) -> bool {
-        let is_own_hang = |problem: &Problem| problem.is(Condition::NodeHung) && problem.node == Some(self.id);
-        self.has(Condition::CannotServe) || self.problems.iter().any(is_own_hang)
+    /// The part that decides what a further failure would cost.
+    pub(super) fn observed(&self) -> Observed {
+        Observed {
+            id: self.id,
+            up: self.up,
+            ready: self.ready,
+            reason: self.reason.clone(),
+            problems: self.problems.iter().map(|problem| (problem.condition.clone(), problem.node)).collect(),
+            factors: self.factors.clone(),
+            critical: self.critical.clone(),
+            dependences: self.dependences.clone().unwrap_or_default(),
+        }
     }
 
     /// The state of a node that is not ready, and the reason.
@@ -170,11 +172,6 @@ impl NodeStatus {
     /// Whether the node refuses logins only because its cluster has yet to start whole.
     pub(super) fn waits_for_nodes(&self) -> bool {
         self.refused && self.reason.as_ref().is_some_and(|reason| reason.contains(WAITS_FOR_NODES))
-    }
-
-    /// Whether the node is short of space.
-    pub(super) fn refuses_writes(&self) -> bool {
-        self.reason.as_ref().is_some_and(|reason| reason.starts_with(TAKES_NO_WRITES))
     }
 }
 

@@ -5,9 +5,7 @@
 
 use super::Report;
 use super::query::NodeStatus;
-use super::risk::{has_noticed, risk};
-use super::sites::{CriticalSite, DATA_CENTRE};
-use node::verdict::{Condition, Level};
+use node::verdict::{Condition, CriticalSite, DATA_CENTRE, Level, Observed, has_noticed, risk};
 use protocol::{NodeId, NodeSet, Topology};
 use serde::Serialize;
 
@@ -64,11 +62,11 @@ impl StopCheck {
 fn objections(subject: &NodeStatus, nodes: &[NodeStatus], topology: &Topology) -> Vec<String> {
     let others = || nodes.iter().filter(|node| node.id != subject.id);
     let unfit: NodeSet = others().filter(|node| !is_fit(node)).map(|node| NodeId(node.id)).collect();
-    let is_known = unfit.is_empty() || others().any(|node| node.ready && has_noticed(node, &unfit));
+    let is_known = unfit.is_empty() || others().any(|node| node.ready && has_noticed(&node.observed(), &unfit));
 
     // The node may vote although this command does not reach it. The quorums of its own coordinator end with it.
-    let assumed = NodeStatus { id: subject.id, up: true, factors: subject.factors.clone(), ..NodeStatus::default() };
-    let writes = risk(topology, &Vec::from_iter(others().cloned().chain([assumed])));
+    let assumed = Observed { id: subject.id, up: true, factors: subject.factors.clone(), ..Observed::default() };
+    let writes = risk(topology, &Vec::from_iter(others().map(NodeStatus::observed).chain([assumed])));
     let mut reasons = Vec::new();
     if writes.is_stopped {
         reasons.push("some partitions already have no quorum".to_owned());
@@ -92,17 +90,18 @@ fn objections(subject: &NodeStatus, nodes: &[NodeStatus], topology: &Topology) -
 fn site_objections(name: &str, nodes: &[NodeStatus], topology: &Topology) -> Vec<String> {
     let others = || nodes.iter().filter(|node| node.data_centre.as_deref() != Some(name));
     let unfit: NodeSet = others().filter(|node| !is_fit(node)).map(|node| NodeId(node.id)).collect();
-    let informed = || others().filter(|node| node.ready && node.dependences.is_some());
-    let critical = CriticalSite::all(informed()).into_iter();
+    let informed =
+        Vec::from_iter(others().filter(|node| node.ready && node.dependences.is_some()).map(NodeStatus::observed));
+    let critical = CriticalSite::all(&informed).into_iter();
     let mut reasons = Vec::from_iter(
         critical.filter(|site| site.kind == DATA_CENTRE && site.name == name).map(|site| site.describe()),
     );
-    if risk(topology, nodes).is_stopped {
+    if risk(topology, &Vec::from_iter(nodes.iter().map(NodeStatus::observed))).is_stopped {
         reasons.push("some partitions already have no quorum".to_owned());
     }
-    if informed().next().is_none() {
+    if informed.is_empty() {
         reasons.push("no node of another data centre is ready and runs a release that can tell".to_owned());
-    } else if reasons.is_empty() && (unfit.is_empty() || informed().any(|node| has_noticed(node, &unfit))) {
+    } else if reasons.is_empty() && (unfit.is_empty() || informed.iter().any(|node| has_noticed(node, &unfit))) {
         return reasons;
     }
     reasons.extend(others().filter(|node| !node.ready).map(NodeStatus::describe_unready));
@@ -113,7 +112,7 @@ fn site_objections(name: &str, nodes: &[NodeStatus], topology: &Topology) -> Vec
 fn is_fit(node: &NodeStatus) -> bool {
     let mut obstacles = node.problems.iter().filter(|problem| problem.level == Level::NotReady.name());
     let only_moves = node.has(Condition::NotNormal) && obstacles.all(|problem| problem.is(Condition::NotNormal));
-    (node.ready || only_moves) && node.votes()
+    (node.ready || only_moves) && node.observed().votes()
 }
 
 #[cfg(test)]

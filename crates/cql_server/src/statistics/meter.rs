@@ -54,6 +54,9 @@ impl Meter {
         (details, quorum): (&TraceDetails, Option<QuorumOptions>),
         error: Option<&Error>,
     ) {
+        let statistics = server.group().statistics();
+        let own = &statistics.shards[server.member()];
+        own.count_answer(error.is_some());
         let Some(began) = self.began else { return };
         let Some(label) = statement.label() else { return };
         let now = Instant::now();
@@ -66,10 +69,9 @@ impl Meter {
             rows_read: self.all_rows_read(),
             outcome: error.map_or_else(|| Ok(self.path(statement, details, quorum)), |error| Err(name_of(error))),
         };
-        let statistics = server.group().statistics();
         let config = &server.config().statistics;
         let now_us = || server.backend().clock().now_us();
-        let mut shard = statistics.shards[server.member()].lock();
+        let mut shard = own.lock();
         let entry = shard.record(label, outbox.actor(), &call, now_us, config.statements_max);
         if config.slow_threshold == Duration::ZERO || duration < config.slow_threshold {
             return;

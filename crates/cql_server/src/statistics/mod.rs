@@ -19,6 +19,7 @@ use shard::Shard;
 use slow::SlowCounter;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -73,11 +74,31 @@ pub struct Statistics {
 /// No two threads write to the same cache line.
 #[repr(align(128))]
 #[derive(Default)]
-struct Padded(Mutex<Shard>);
+struct Padded {
+    shard: Mutex<Shard>,
+    /// These two count even if the statistics are off.
+    succeeded: AtomicU64,
+    failed: AtomicU64,
+}
+
+/// The requests that the port has answered since its start.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Answers {
+    /// With a result.
+    pub succeeded: u64,
+    /// With an error.
+    pub failed: u64,
+}
 
 impl Padded {
+    fn count_answer(&self, has_failed: bool) {
+        let count = if has_failed { &self.failed } else { &self.succeeded };
+        // Only the shard's own thread writes, so the addition need not be atomic.
+        count.store(count.load(Relaxed) + 1, Relaxed);
+    }
+
     fn lock(&self) -> MutexGuard<'_, Shard> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -124,6 +145,13 @@ impl Statistics {
         all.sort_by_key(|slow| Reverse(slow.number));
         all.truncate(self.config().slow_max);
         all
+    }
+
+    /// The answers of all threads.
+    pub fn answers(&self) -> Answers {
+        let succeeded = self.shards.iter().map(|shard| shard.succeeded.load(Relaxed)).sum();
+        let failed = self.shards.iter().map(|shard| shard.failed.load(Relaxed)).sum();
+        Answers { succeeded, failed }
     }
 
     /// The entries that were evicted since the start.

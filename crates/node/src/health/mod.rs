@@ -2,9 +2,12 @@
 
 pub(crate) mod capture;
 mod condition;
+pub(crate) mod critical_site;
 mod facts;
+mod observed;
 mod progress;
 mod refusals;
+mod risk;
 pub(crate) mod sickness;
 mod tolerance;
 pub mod verdict;

@@ -1,7 +1,8 @@
 //! Finds the data centres and racks whose loss would stop writes to a keyspace.
 
 use super::exposition::{Kind, List};
-use crate::health::verdict::Tolerance;
+use crate::health::critical_site::LOGINS;
+use crate::health::verdict::{DATA_CENTRE, Dependence, Tolerance};
 use crate::sites::sites_in;
 use cluster::{Cluster, Register};
 use cql_txn::Schema;
@@ -9,9 +10,6 @@ use protocol::quorum::slow_quorum;
 use protocol::{NodeId, NodeSet, Topology};
 use quorum::hardened::{Policy, quorum_size};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Stands for the metadata, the schema and the roles, as in Cassandra.
-const LOGINS: &str = "system_auth";
 
 /// Nodes that may fail together: the kind, the name and the members.
 type Site = (&'static str, String, NodeSet);
@@ -25,7 +23,7 @@ fn sites(cluster: &Cluster) -> Vec<Site> {
     let mut sites = Vec::new();
     for (data_centre, racks) in &data_centres {
         if data_centres.len() > 1 {
-            sites.push(("data_centre", (*data_centre).to_owned(), racks.values().flat_map(NodeSet::iter).collect()));
+            sites.push((DATA_CENTRE, (*data_centre).to_owned(), racks.values().flat_map(NodeSet::iter).collect()));
         }
         if racks.len() > 1 {
             sites.extend(racks.iter().map(|(rack, nodes)| ("rack", format!("{data_centre}/{rack}"), nodes.clone())));
@@ -81,16 +79,24 @@ fn stopped_keyspaces(contents: Contents<'_>, unable: &NodeSet, lost: &NodeSet) -
     stopped
 }
 
-pub(super) fn add_sites(list: &mut List, contents: Contents<'_>, unable: &NodeSet) {
-    let sites = sites(contents.cluster);
-    list.gauge("accordd_sites", sites.len() as u64, "data centres and racks that could be lost singly");
-    for (kind, name, nodes) in sites {
+/// The sites whose loss, on top of the `unable` nodes, would stop writes.
+pub(super) fn dependences(contents: Contents<'_>, unable: &NodeSet) -> Vec<Dependence> {
+    let mut found = Vec::new();
+    for (kind, name, nodes) in sites(contents.cluster) {
         for keyspace in stopped_keyspaces(contents, unable, &nodes) {
-            let help =
-                "1 for each site whose loss would stop writes to a keyspace; system_auth stands for logins and DDL";
-            let labels: [(_, &dyn std::fmt::Display); 3] = [("keyspace", &keyspace), ("kind", &kind), ("site", &name)];
-            list.add(Kind::Gauge, "accordd_critical_site", &labels, 1, help);
+            found.push((kind.to_owned(), name.clone(), keyspace));
         }
+    }
+    found
+}
+
+pub(super) fn add_sites(list: &mut List, contents: Contents<'_>, unable: &NodeSet) {
+    let count = sites(contents.cluster).len() as u64;
+    list.gauge("accordd_sites", count, "data centres and racks that could be lost singly");
+    for (kind, name, keyspace) in dependences(contents, unable) {
+        let help = "1 for each site whose loss would stop writes to a keyspace; system_auth stands for logins and DDL";
+        let labels: [(_, &dyn std::fmt::Display); 3] = [("keyspace", &keyspace), ("kind", &kind), ("site", &name)];
+        list.add(Kind::Gauge, "accordd_critical_site", &labels, 1, help);
     }
     for keyspace in contents.schema.iter().flat_map(|schema| schema.keyspaces.values()) {
         let mut named = keyspace.replication.data_centres().filter(|(_, factor)| *factor > 0);

@@ -4,7 +4,7 @@
 
 use super::message::{Body, Message};
 use super::report::Page;
-use super::{Console, state};
+use super::{Console, outlook, state};
 use crate::observability::sources::Sources;
 use protocol::NodeId;
 use serde_json::{Value, json};
@@ -48,7 +48,9 @@ impl Console {
         let mut whole = state::heading(&self.observer.snapshot(0).await?);
         if page == Page::Overview {
             state::add_ring(&mut whole, sources);
+            whole["tasks"] = state::tasks(&sources.schema.current()).into();
         }
+        whole["outlook"] = outlook::lines(sources, &nodes).into();
         // A peer chooses neither its id nor any other field.
         let entry = |(node, mut answer): (NodeId, Value)| json!({ "id": node.0, "report": answer["report"].take(), "error": answer["error"].take() });
         whole["nodes"] = nodes.into_iter().map(entry).collect();

@@ -1,7 +1,8 @@
-//! The last five minutes of the node's client transactions, one point per second.
+//! The last five minutes of the node's requests and transactions, one point per second.
 
 use crate::counters::latency::Histogram;
 use crate::counters::{ENDS, Ends};
+use cql_server::Answers;
 use protocol::{Micros, Now};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
@@ -14,6 +15,9 @@ pub(super) struct Point {
     at_ms: u64,
     /// Transactions per second by path, and under `failed` those that were not applied or have an unknown outcome.
     rates: BTreeMap<&'static str, f32>,
+    /// The clients' requests per second, on every kind of table.
+    succeeded: f32,
+    failed: f32,
     p50_us: Option<u64>,
     p99_us: Option<u64>,
 }
@@ -25,10 +29,12 @@ pub(super) struct History {
     sampled_at: Option<Micros>,
     counts: [u64; ENDS.len()],
     latencies: Histogram,
+    answers: Answers,
 }
 
 impl History {
-    pub(super) fn sample(&mut self, now: Now, ends: &Ends) {
+    pub(super) fn sample(&mut self, now: Now, ends: &Ends, answers: Answers) {
+        let earlier = std::mem::replace(&mut self.answers, answers);
         let (before, latencies) =
             (std::mem::replace(&mut self.counts, ends.counts()), ends.latencies().0.since(&self.latencies));
         let Some(since) = self.sampled_at.replace(now.mono).filter(|since| *since < now.mono) else { return };
@@ -41,7 +47,9 @@ impl History {
             self.points.pop_front();
         }
         let [p50_us, p99_us] = [0.5, 0.99].map(|share| latencies.quantile(share));
-        self.points.push_back(Point { at_ms: now.wall.0 / 1000, rates, p50_us, p99_us });
+        let succeeded = (answers.succeeded - earlier.succeeded) as f32 / seconds;
+        let failed = (answers.failed - earlier.failed) as f32 / seconds;
+        self.points.push_back(Point { at_ms: now.wall.0 / 1000, rates, succeeded, failed, p50_us, p99_us });
     }
 }
 
@@ -62,12 +70,14 @@ mod tests {
             waits: protocol::Waits::default(),
         });
         ends.count(fast, Micros(0), Micros(9000));
-        history.sample(at(0), &ends);
+        history.sample(at(0), &ends, Answers { succeeded: 1, failed: 0 });
         [fast, fast, fast, fast, End::REFUSED].into_iter().for_each(|end| ends.count(end, Micros(0), Micros(5)));
-        history.sample(at(2), &ends);
+        let answers = Answers { succeeded: 7, failed: 2 };
+        history.sample(at(2), &ends, answers);
         let point = &history.points[0];
         assert_eq!((point.rates["fast"], point.rates["failed"], point.p99_us), (2.0, 0.5, Some(5)));
-        (3..400).for_each(|seconds| history.sample(at(seconds), &ends));
+        assert_eq!((point.succeeded, point.failed), (3.0, 1.0));
+        (3..400).for_each(|seconds| history.sample(at(seconds), &ends, answers));
         assert_eq!((history.points.len(), history.points[0].p99_us), (POINTS_MAX, None));
     }
 }

@@ -4,6 +4,7 @@ mod gather;
 mod history;
 mod login;
 mod message;
+mod outlook;
 mod report;
 mod state;
 
@@ -89,8 +90,10 @@ impl Console {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
+            let Observer { time, workers, sources, .. } = &*self.observer;
+            let answers = sources.worker.port.statistics().answers();
             // The cluster time is long past until the peers confirm it.
-            self.history.borrow_mut().sample(self.observer.time.system(), &self.observer.workers.counters().ends);
+            self.history.borrow_mut().sample(time.system(), &workers.counters().ends, answers);
         }
     }
 
@@ -136,7 +139,9 @@ impl Console {
                 Page::Requests => report::requests(observer).await?,
             };
             // Every page shows the health of all nodes.
-            let mut heading = state::heading(&observer.snapshot(0).await?);
+            let snapshot = observer.snapshot(0).await?;
+            report["observed"] = serde_json::json!(outlook::own(&snapshot));
+            let mut heading = state::heading(&snapshot);
             for field in ["level", "problems"] {
                 report[field] = heading[field].take();
             }

@@ -84,8 +84,8 @@ function drawCharts(points) {
   const applied = (/** @type {Point} */ point) => PATHS.reduce((sum, path) => sum + point.rates[path], 0);
   const millis = (/** @type {number?} */ micros) => (micros === null ? null : micros / 1000);
   chart("throughput", points, [
-    { name: "applied", colour: COLOURS[0], of: applied },
-    { name: "failed", colour: FAILED_COLOUR, of: (point) => point.rates.failed },
+    { name: "succeeded", colour: COLOURS[0], of: (point) => point.succeeded ?? null },
+    { name: "failed", colour: FAILED_COLOUR, of: (point) => point.failed ?? null },
   ]);
   chart("latency", points, [
     { name: "median", colour: COLOURS[0], of: (point) => millis(point.p50_us) },
@@ -128,8 +128,10 @@ function combinedHistory(reports, ids) {
       const values = points.map((point) => point[field]).filter((value) => value !== null);
       return values.length > 0 ? Math.max(...values) : null;
     };
-    const rates = [...PATHS, "failed"].map((path) => [path, sum(points, (point) => point.rates[path])]);
-    return { at_ms, rates: Object.fromEntries(rates), p50_us: highest("p50_us"), p99_us: highest("p99_us") };
+    const rates = Object.fromEntries(PATHS.map((path) => [path, sum(points, (point) => point.rates[path])]));
+    const succeeded = sum(points, (point) => point.succeeded ?? 0);
+    const failed = sum(points, (point) => point.failed ?? 0);
+    return { at_ms, rates, succeeded, failed, p50_us: highest("p50_us"), p99_us: highest("p99_us") };
   });
 }
 
@@ -161,7 +163,7 @@ function drawCluster(overview) {
       `${member.data_centre} / ${member.rack}`,
       String(member.tokens),
       `${number(member.owns * 100)} %`,
-      last ? number(sum(PATHS, (path) => last.rates[path])) : "–",
+      last?.succeeded === undefined ? "–" : number(last.succeeded),
       report?.version ?? "–",
     ];
   });
@@ -245,7 +247,7 @@ function repairLines({ remaining, compared, fetched, failures }) {
 }
 
 /** @type {(reports: Reports<State>, overview: Overview) => void} */
-function drawWork(reports, { listing }) {
+function drawWork(reports, { listing, tasks }) {
   const streams = listing.nodes.filter((member) => member.streaming_shards > 0);
   const received = streams.map(
     (to) => `node ${to.id} has ${to.streamed_shards} of ${to.streaming_shards} shards, ${size(to.streamed_bytes)}`,
@@ -258,6 +260,7 @@ function drawWork(reports, { listing }) {
     return [task, lines.length > 0 ? element("div", "", ...lines) : idle];
   };
   const rows = [
+    ...tasks.map(({ name, state, percent }) => [element("div", "wraps", name), `${state}, ${percent} %`]),
     ...(received.length > 0 ? received : ["idle"]).map((text) => ["streaming", text]),
     row("catch-up", "up to date", ({ catch_up_remaining: left }) =>
       left > 0 ? [`${number(left)} transactions left`] : [],

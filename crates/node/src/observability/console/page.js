@@ -35,11 +35,12 @@ let whole = null;
 let polls = 0;
 
 /** @type {(whole: Whole<Partial<Heading>>) => void} */
-function drawHealth({ node, level, not_ready, problems, nodes }) {
+function drawHealth({ node, level, not_ready, problems, nodes, outlook }) {
   const isWell = nodes.every(({ report }) => report && (report.level ?? "well") === "well");
   if (level === "well" && isWell) show("health", element("span", "good", "ready"));
   else if (not_ready) show("health", element("span", "bad", `not ready: ${not_ready}`));
   else show("health", element("span", "warn", "degraded"));
+  show("outlook", ...outlook.map((line) => element("li", "", line)));
 
   // A problem with one node is listed once, however many report it.
   const own = problems.filter(({ detail }) => detail !== not_ready);
@@ -92,6 +93,7 @@ function draw() {
 function drawFailure(text) {
   whole = null;
   show("health", element("span", "bad", text));
+  show("outlook");
   show("problems");
   show("silent");
   main.classList.add("stale");

@@ -101,6 +101,7 @@ fn statement(StatementTotals { label, role, totals }: &StatementTotals) -> Value
         "errors": totals.errors,
         "last_error": totals.last_error,
         "rows": totals.rows,
+        "rows_read": totals.rows_read,
         "total_us": totals.total_us,
         "max_us": totals.max_us,
         "queue_us": totals.queue_us,
@@ -122,6 +123,7 @@ fn slow(slow: &SlowStatement) -> Value {
         "queue_us": slow.call.queue_us,
         "dependency_us": slow.call.dependency_us,
         "rows": slow.call.rows,
+        "rows_read": slow.call.rows_read,
         "path": slow.call.outcome.ok(),
         "error": slow.call.outcome.err(),
     })

@@ -77,6 +77,22 @@ pub(super) fn add_ring(state: &mut Value, sources: &Sources) {
     state["ring"] = cluster.metadata.map.ring.iter().map(|(node, token)| json!([node.0, share(*token)])).collect();
 }
 
+/// The progress of the builds, jobs and changes of mode. The schema stores it, so it is the same on each node.
+pub(super) fn tasks(schema: &Schema) -> Vec<Value> {
+    let task = |name: String, state: &str, percent: u8| json!({ "name": name, "state": state, "percent": percent });
+    let mut tasks = Vec::new();
+    for (keyspace, table, view) in schema.views().filter(|(_, table, _)| table.build().is_active()) {
+        tasks.push(task(view.title(&keyspace.name), "building", table.build().percent()));
+    }
+    for (keyspace, _, name, job) in schema.jobs().filter(|(.., job)| !job.state.is_final()) {
+        tasks.push(task(format!("job {}.{name}", keyspace.name), job.state.name(), job.progress.as_build().percent()));
+    }
+    for (keyspace, table, change) in schema.mode_changes() {
+        tasks.push(task(format!("table {}.{}", keyspace.name, table.name), "changing its mode", change.percent()));
+    }
+    tasks
+}
+
 fn problem(Problem { condition, node, detail }: &Problem) -> Value {
     json!({ "condition": condition.name(), "node": node.map(|node| node.0), "detail": detail })
 }

@@ -34,6 +34,7 @@ function merged(parts) {
     errors: sum(parts, (part) => part.errors),
     last_error: parts.find((part) => part.last_error)?.last_error ?? null,
     rows: sum(parts, (part) => part.rows),
+    rows_read: sum(parts, (part) => part.rows_read ?? 0),
     total_us: sum(parts, (part) => part.total_us),
     max_us: Math.max(...parts.map((part) => part.max_us)),
     queue_us: sum(parts, (part) => part.queue_us),
@@ -124,6 +125,12 @@ export function drawStatements(reports) {
         value: (row) => row.rows / row.calls,
         show: (row) => unlessZero(number(row.rows / row.calls), row.rows === 0),
       },
+      {
+        name: "read",
+        hint: "The rows that a call reads on average",
+        value: (row) => (row.rows_read ?? 0) / row.calls,
+        show: (row) => unlessZero(number((row.rows_read ?? 0) / row.calls), !row.rows_read),
+      },
       { name: "path", show: pathShares },
     ],
     notes: [
@@ -169,6 +176,12 @@ export function drawSlowStatements(reports) {
         show: (row) => wait(row.dependency_us),
       },
       { name: "rows", value: (row) => row.rows, show: (row) => unlessZero(number(row.rows), row.rows === 0) },
+      {
+        name: "read",
+        hint: "The rows that the call has read",
+        value: (row) => row.rows_read ?? 0,
+        show: (row) => unlessZero(number(row.rows_read ?? 0), !row.rows_read),
+      },
       {
         name: "path or error",
         show: (row) => element("span", row.error ? "paths bad" : "paths", row.error ?? row.path ?? ""),

@@ -14,6 +14,8 @@ export interface Heading {
 /** The answer to a poll. Each member has either a report or an error. */
 export interface Whole<Report> extends Heading {
   nodes: { id: number; report: Report | null; error: string | null }[];
+  /** What a further failure would cost. */
+  outlook: string[];
 }
 
 /** The reports of the nodes that have answered and that the viewer has chosen. */
@@ -22,6 +24,9 @@ export type Reports<Report> = { id: number; report: Report }[];
 export interface Point {
   at_ms: number;
   rates: Record<string, number>;
+  /** Nodes of 0.6.0 report neither these two nor `rows_read`. */
+  succeeded?: number;
+  failed?: number;
   p50_us: number | null;
   p99_us: number | null;
 }
@@ -76,6 +81,7 @@ export interface State extends Heading {
 export interface Overview extends Whole<State> {
   listing: { epoch: number; phase: string; nodes: Member[] };
   ring: [number, number][];
+  tasks: { name: string; state: string; percent: number }[];
 }
 
 export interface List<Item> {
@@ -92,6 +98,7 @@ export interface Statement {
   errors: number;
   last_error: string | null;
   rows: number;
+  rows_read?: number;
   total_us: number;
   max_us: number;
   queue_us: number;
@@ -117,6 +124,7 @@ export interface SlowStatement {
   queue_us: number;
   dependency_us: number;
   rows: number;
+  rows_read?: number;
   path: string | null;
   error: string | null;
 }

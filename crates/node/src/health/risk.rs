@@ -1,29 +1,28 @@
 //! Determines which further node failure would stop writes, given the ring and the live nodes.
 
-use super::query::NodeStatus;
-use node::verdict::{Condition, Tolerance};
+use super::verdict::{Condition, Observed, Tolerance};
 use protocol::{NodeId, NodeSet, Topology, quorum};
 use serde::Serialize;
 
 /// The cluster's remaining fault tolerance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Risk {
+pub struct Risk {
     /// Some keys have no quorum now.
-    pub(super) is_stopped: bool,
+    pub is_stopped: bool,
     /// Nodes whose failure alone would stop writes to some keys.
-    pub(super) next: Vec<u32>,
+    pub next: Vec<u32>,
     /// A one-line summary.
-    pub(super) text: String,
+    pub text: String,
 }
 
 /// Combines an estimate from the ring with what the ready nodes report. Only those know the actual replicas, moves and
-/// hardened tables, but a node notices a failure later than this command.
-pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
-    let ids = |has: fn(&NodeStatus) -> bool| -> NodeSet {
+/// hardened tables, but a node notices a failure later than the observer.
+pub fn risk(topology: &Topology, nodes: &[Observed]) -> Risk {
+    let ids = |has: fn(&Observed) -> bool| -> NodeSet {
         nodes.iter().filter(|node| has(node)).map(|node| NodeId(node.id)).collect()
     };
-    let voters: NodeSet = ids(NodeStatus::votes);
-    let refusing: NodeSet = ids(NodeStatus::refuses_writes);
+    let voters: NodeSet = ids(Observed::votes);
+    let refusing: NodeSet = ids(Observed::refuses_writes);
     let informed = nodes.iter().filter(|node| node.up).min_by_key(|node| !node.ready);
     let factors = informed.map_or(&[][..], |node| &node.factors);
     let able = voters.without(&refusing);
@@ -64,10 +63,8 @@ pub(super) fn risk(topology: &Topology, nodes: &[NodeStatus]) -> Risk {
 
 /// Whether `node` reaches none of the others, while some of those reach each other. Its verdict then says nothing about
 /// them. Only a node without Accord is ready in that state.
-fn is_cut_off(node: &NodeStatus, nodes: &[NodeStatus]) -> bool {
-    let is_alone = |node: &NodeStatus| {
-        node.problems.iter().filter(|problem| problem.is(Condition::NodeDown)).count() + 1 >= nodes.len()
-    };
+fn is_cut_off(node: &Observed, nodes: &[Observed]) -> bool {
+    let is_alone = |node: &Observed| node.subjects(Condition::NodeDown).count() + 1 >= nodes.len();
     is_alone(node) && nodes.iter().any(|other| other.ready && !is_alone(other))
 }
 
@@ -96,10 +93,9 @@ fn counts(all: usize, states: [(usize, &str); 3]) -> String {
 }
 
 /// Whether the verdict of `node` takes the failure of all `unable` nodes into account.
-pub(super) fn has_noticed(node: &NodeStatus, unable: &NodeSet) -> bool {
+pub fn has_noticed(node: &Observed, unable: &NodeSet) -> bool {
     let conditions = [Condition::NodeDown, Condition::NodeHung, Condition::NodeFenced, Condition::NodeRefusing];
-    let failures = node.problems.iter().filter(|problem| conditions.iter().any(|condition| problem.is(*condition)));
-    let noticed: NodeSet = failures.filter_map(|problem| problem.node.map(NodeId)).collect();
+    let noticed: NodeSet = conditions.into_iter().flat_map(|kind| node.subjects(kind)).flatten().map(NodeId).collect();
     !unable.is_empty() && unable.without(&noticed).is_empty()
 }
 
@@ -125,7 +121,6 @@ fn either(nodes: &[u32]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::problems::Problem;
     use protocol::Epoch;
 
     fn of(count: u32, up: &[u32]) -> Risk {
@@ -141,10 +136,10 @@ mod tests {
     }
 
     /// The risk of `count` ready nodes after `change` to each.
-    fn after(count: u32, change: impl Fn(&mut NodeStatus)) -> Risk {
+    fn after(count: u32, change: impl Fn(&mut Observed)) -> Risk {
         let ring = Vec::from_iter((1..=count).map(NodeId).zip(Topology::even_tokens(count as usize)));
         let mut nodes =
-            Vec::from_iter((1..=count).map(|id| NodeStatus { id, up: true, ready: true, ..NodeStatus::default() }));
+            Vec::from_iter((1..=count).map(|id| Observed { id, up: true, ready: true, ..Observed::default() }));
         for node in &mut nodes {
             change(node);
         }
@@ -165,7 +160,7 @@ mod tests {
         let ring = Vec::from_iter((1..=3).map(NodeId).zip(Topology::even_tokens(3)));
         let topology = Topology::ring(Epoch(1), &ring).expect("a ring");
         let without = |down| {
-            let node = |id| NodeStatus { id, up: id != down, ready: id != down && id != 4, ..NodeStatus::default() };
+            let node = |id| Observed { id, up: id != down, ready: id != down && id != 4, ..Observed::default() };
             risk(&topology, &[1, 2, 3, 4].map(node)).text
         };
         assert_eq!(without(1), "1 of 4 nodes down: losing node 2 or 3 stops writes");
@@ -189,12 +184,7 @@ mod tests {
     #[test]
     fn a_node_that_has_noticed_the_failure_knows_better_than_the_factors() {
         let is_stopped = |conditions: &[Condition]| {
-            let problem = |condition: &Condition| Problem {
-                condition: condition.name().to_owned(),
-                level: condition.level().name().to_owned(),
-                node: Some(3),
-                detail: String::new(),
-            };
+            let problem = |condition: &Condition| (condition.name().to_owned(), Some(3));
             let risk = after(3, |node| {
                 node.up = node.id != 3;
                 node.ready = node.up;
