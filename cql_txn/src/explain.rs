@@ -110,7 +110,7 @@ impl Explainer<'_> {
     /// What a SELECT does within and after its partitions.
     fn selection(&self) -> Vec<Property> {
         let template = self.template;
-        let (ReturningUse::Rows { read, .. }, Returning::Rows { filters, .. }) =
+        let (ReturningUse::Rows { read, limit, .. }, Returning::Rows { filters, .. }) =
             (&template.returning, &self.plan.steps.returning)
         else {
             return Vec::new();
@@ -140,7 +140,13 @@ impl Explainer<'_> {
             properties
                 .push(("filter", Vec::from_iter(filters.iter().map(|filter| test_of(table, filter))).join(" AND ")));
         }
-        let form = template.shape.as_ref().map(|shape| &shape.form);
+        let shape = template.shape.as_ref();
+        let form = shape.map(|shape| &shape.form);
+        if let Some(form) = form.filter(|form| !form.group_key.is_empty()) {
+            let is_whole = form.group_key.len() == form.partition_count;
+            let by = if is_whole { "partition" } else { "partition and leading clustering columns" };
+            properties.push(("groups", format!("by {by}")));
+        }
         if form.is_some_and(|form| form.nearest.is_some()) {
             let search = match template.scan {
                 None => "exact vector search of all rows",
@@ -149,6 +155,12 @@ impl Explainer<'_> {
             properties.push(("order", search.to_owned()));
         } else if form.is_some_and(|form| !form.order.is_empty()) {
             properties.push(("order", "sorted after all rows are read".to_owned()));
+        }
+        if shape.is_some_and(|shape| shape.per_partition.is_some()) || read.per_partition.is_some() {
+            properties.push(("limit", "for each partition".to_owned()));
+        }
+        if shape.is_some_and(|shape| shape.limit.is_some()) || limit.is_some() || read.limit.is_some() {
+            properties.push(("limit", "for the result".to_owned()));
         }
         properties
     }
