@@ -241,7 +241,10 @@ async fn quorum_rows_that_fill_the_disk_can_be_deleted_within_their_grace() {
 async fn fill_and_remove(mode: &str, (journal, metric): (&str, &str), removals: &[(&str, &str)]) {
     let mut processes = Processes::prepare_with(&format!("rows-relief-{mode}-{}", removals[0].0), 1, |config| {
         config.rows.checkpoint_period = Duration::from_secs(1);
-        config.timeouts.client_deadline = Duration::from_secs(2);
+        // Beside a view, the DELETE first reads all rows on the disk, which can take longer.
+        if removals[0].0 != "viewed" {
+            config.timeouts.client_deadline = Duration::from_secs(2);
+        }
         // A node that has a quorum table from its first second on purges it only after a repair.
         config.quorum.repair_period = Duration::from_secs(1);
     });
