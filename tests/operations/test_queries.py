@@ -42,8 +42,7 @@ class ExplainTest(DriverTest):
                 "filter": "v = ? AND w > ?",
             },
             "SELECT p, count(*) FROM k.t GROUP BY p LIMIT 2": {"groups": "by partition", "limit": "for the result"},
-            "SELECT * FROM k.q PER PARTITION LIMIT 2": {"groups": None, "limit": "for each partition"},
-            "SELECT * FROM k.t WHERE p = 1": {"limit": None},
+            "SELECT * FROM k.q PER PARTITION LIMIT 2": {"limit": "for each partition"},
             "SELECT * FROM k.t USING SNAPSHOT": {"access": "scan of k.t", "guarantee": "one snapshot for all pages"},
             update: {"maintains": "view k.by_w; index k.t_v_idx", "guarantee": "strictly serializable"},
             f"ANALYZE {transaction} COMMIT TRANSACTION": {"analysis": "not run, because the statement writes"},
@@ -55,6 +54,7 @@ class ExplainTest(DriverTest):
         }.items():
             lines = self.explain(text)
             self.assertEqual({name: lines.get(name) for name in expected}, expected, lines)
+        self.assertFalse({"groups", "limit"} & set(self.explain("SELECT * FROM k.t WHERE p = 1")))
         for table in MODES:
             self.assertEqual(self.rows(f"SELECT count(*) FROM k.{table} WHERE w = 'a' ALLOW FILTERING"), [(30,)])
         prepared = self.session.prepare("EXPLAIN ANALYZE SELECT * FROM k.t WHERE v < ?")

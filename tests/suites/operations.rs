@@ -164,6 +164,7 @@ python_tests! { console_access = "tests.operations.test_console.AccessTest":
 python_tests! { console_page = "tests.operations.test_console.PageTest":
     the_page_follows_a_loaded_cluster_and_shows_user_text_as_text,
     the_lists_cover_all_nodes_and_show_user_text_as_text,
+    a_job_is_shown_and_each_request_counts_once,
     a_lying_node_is_named,
     waits_streams_surveys_and_any_names_are_drawn,
 }
