@@ -270,3 +270,15 @@ fn the_name_of_a_table_returns_only_with_compatible_types() {
     world.ok("ALTER TABLE floats RENAME COLUMN v TO amount");
     world.ok("ALTER TABLE floats RENAME TO unkept");
 }
+
+#[test]
+fn the_record_of_former_columns_has_a_limit_in_bytes() {
+    let mut world = World::with("CREATE TABLE floats (k float PRIMARY KEY)", &[]);
+    let long = "c".repeat(60_000);
+    for number in 0..20 {
+        world.ok(&format!("CREATE TABLE t{number} (k int PRIMARY KEY, {long} int) WITH allow_auto_snapshot = false"));
+        world.ok(&format!("DROP TABLE t{number}"));
+    }
+    assert_refused(&mut world, &[("ALTER TABLE floats RENAME TO t19", "type int")]);
+    world.ok("ALTER TABLE floats RENAME TO t0");
+}

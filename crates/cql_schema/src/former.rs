@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// The most columns that are remembered. A new one replaces the oldest.
 const COLUMNS_MAX: usize = 4096;
+/// The most bytes of their names and types. One name can have 64 KiB, and no statement frees these records.
+const BYTES_MAX: usize = 1 << 20;
 
 /// A column of a table that was dropped or renamed. It is remembered after the table's rows are purged.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -20,6 +22,10 @@ pub(crate) struct FormerColumn {
 }
 
 impl FormerColumn {
+    fn bytes(&self) -> usize {
+        self.keyspace.len() + self.table.len() + self.name.len() + self.ty.len()
+    }
+
     /// Whether a value of this column is refused or keeps its meaning as one of the type `new`.
     fn is_safe_as(&self, new: &Type) -> bool {
         is_same_encoding(&self.ty, &new.cql_name())
@@ -38,8 +44,11 @@ impl Schema {
             name: column.name.clone(),
             ty: column.ty.cql_name().into_owned(),
         }));
-        while former.len() > COLUMNS_MAX {
-            former.pop_front();
+        let mut bytes: usize = former.iter().map(FormerColumn::bytes).sum();
+        while (former.len() > COLUMNS_MAX || bytes > BYTES_MAX)
+            && let Some(oldest) = former.pop_front()
+        {
+            bytes -= oldest.bytes();
         }
     }
 
