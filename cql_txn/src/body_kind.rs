@@ -29,7 +29,7 @@ pub enum BodyKind {
     BatchCopy = 10,
     /// A [`crate::program`].
     Program = 11,
-    /// The range read of a SELECT with GROUP BY, which is never a transaction.
+    /// A plan that only reads, with the groups or aggregates that its replica computes.
     Grouped = 12,
     /// A [`crate::mode_change::Batch`].
     ModeCopy = 28,
@@ -75,8 +75,8 @@ impl BodyKind {
     #[inline]
     pub(crate) fn has_plan_flags(self) -> bool {
         match self {
-            Self::Plan | Self::Once | Self::Indexed | Self::Program => true,
-            Self::Ddl | Self::Roles | Self::Ranked | Self::Grouped | Self::Bundle => false,
+            Self::Plan | Self::Once | Self::Indexed | Self::Grouped | Self::Program => true,
+            Self::Ddl | Self::Roles | Self::Ranked | Self::Bundle => false,
             Self::Register | Self::LateWrite | Self::BatchCopy | Self::ModeCopy => false,
         }
     }

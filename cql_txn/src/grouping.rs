@@ -2,7 +2,8 @@
 //!
 //! The replica of a range read computes such groups. It returns only whole groups, which it has aggregated in the order
 //! of their rows, so the result is that of the coordinator. It leaves any other rows to the coordinator, including those
-//! of a group whose sum fails or overflows.
+//! of a group whose sum fails or overflows. From cluster version 7 such a body is also the transaction that aggregates one
+//! named partition; see `semantics/aggregate.rs`.
 //!
 //! ```text
 //! body    length | grouping in MessagePack | kind of the inner body | inner body      kind 12, with the plan's version
@@ -10,11 +11,13 @@
 //! ```
 
 use crate::BodyKind;
+use crate::bind::ColumnSpec;
 use crate::expr::Expr;
 use crate::overflow::{OnOverflow, Warnings};
 use crate::projection::Form;
 use crate::result::Portion;
 use crate::scan::{Row, Running};
+use crate::template::ItemUse;
 use cql_schema::decode_exactly;
 use cql_syntax::ast::Function;
 use cql_value::Type;
@@ -65,6 +68,29 @@ impl Grouping {
             wraps: form.sum_rule == OnOverflow::Wrap,
             wanted: u32::MAX,
         })
+    }
+
+    /// The aggregates among the `items` of a plan, whose results have these `specs`. All rows are one group.
+    pub(crate) fn of_items(items: &[ItemUse], specs: &[ColumnSpec]) -> Self {
+        let aggregates = items.iter().zip(specs).enumerate().filter_map(|(position, (item, spec))| {
+            let function = item.function.filter(|function| function.is_aggregate())?;
+            Some((function, item.column.map(|_| position), spec.ty.clone()))
+        });
+        Self { key: Vec::new(), aggregates: aggregates.collect(), wraps: false, wanted: 1 }
+    }
+
+    /// The aggregates of no rows.
+    pub(crate) fn start(&self) -> Vec<Running> {
+        self.aggregates.iter().map(|(function, _, ty)| Running::of(Some(*function), ty, false, self.rule())).collect()
+    }
+
+    /// The values of the aggregates; `None` if a sum does not fit its type.
+    pub(crate) fn finish(&self, running: Vec<Running>) -> Option<Row> {
+        let finish = |(running, (.., ty)): (Running, &(Function, Option<usize>, Type))| {
+            running.check(ty, OnOverflow::Fail, "", &mut Warnings::default()).ok()?;
+            Some(running.finish(ty))
+        };
+        running.into_iter().zip(&self.aggregates).map(finish).collect()
     }
 
     /// Whether `row` belongs to the group that starts with `first`.
@@ -136,11 +162,9 @@ impl<'g> Groups<'g> {
         if self.has_stopped {
             return false;
         }
-        let (_, running) = self.open.get_or_insert_with(|| {
-            let start =
-                |(function, _, ty): &(Function, _, Type)| Running::of(Some(*function), ty, false, grouping.rule());
-            (values.iter().map(|value| value.map(Vec::from)).collect(), grouping.aggregates.iter().map(start).collect())
-        });
+        let (_, running) = self
+            .open
+            .get_or_insert_with(|| (values.iter().map(|value| value.map(Vec::from)).collect(), grouping.start()));
         self.has_stopped = grouping.add(running, values).is_err();
         self.last.clear();
         self.last.extend_from_slice(clustering);
@@ -149,15 +173,12 @@ impl<'g> Groups<'g> {
 
     fn close(&mut self) {
         let Some((first, running)) = self.open.take().filter(|_| !self.has_stopped) else { return };
-        let types = || self.grouping.aggregates.iter().map(|(.., ty)| ty);
-        let fits =
-            |(running, ty): (&Running, _)| running.check(ty, OnOverflow::Fail, "", &mut Warnings::default()).is_ok();
-        if !running.iter().zip(types()).all(fits) {
+        let Some(aggregates) = self.grouping.finish(running) else {
             self.has_stopped = true;
             return;
-        }
+        };
         put_bytes(&mut self.whole.rows, &self.last);
-        for value in first.into_iter().chain(running.into_iter().zip(types()).map(|(running, ty)| running.finish(ty))) {
+        for value in first.into_iter().chain(aggregates) {
             put_nullable(&mut self.whole.rows, value.as_deref());
         }
         self.whole.resume = Some(self.last.clone());

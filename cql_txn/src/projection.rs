@@ -151,6 +151,16 @@ impl Form {
         !self.group_key.is_empty() || self.inputs.iter().any(Option::is_some)
     }
 
+    /// Whether it aggregates all rows into one, in the order in which they are read.
+    pub(crate) fn is_one_group(&self) -> bool {
+        self.combines() && self.group_key.is_empty() && self.order.is_empty()
+    }
+
+    /// The number of values in a row that the plan returns.
+    fn width(&self) -> usize {
+        self.inputs.iter().filter(|input| input.is_none()).count()
+    }
+
     /// Whether no row of the result is known before the last has been read.
     pub(crate) fn needs_all_rows(&self) -> bool {
         !self.order.is_empty() || self.nearest.is_some() || self.combines() && self.group_key.is_empty()
@@ -272,6 +282,13 @@ impl Projection {
 
     /// The result for all rows of the statement.
     pub(crate) fn all(&mut self, rows: &[Row]) -> Result<Vec<Row>, Error> {
+        // A replica that has computed the aggregates returns them after the values of the first row.
+        if let [group] = rows
+            && self.form.is_one_group()
+            && group.len() > self.form.width()
+        {
+            return Ok(vec![self.output_of_group(&borrowed(group))?]);
+        }
         let mut left = self.per_partition;
         for row in rows.iter().map(borrowed) {
             if !self.form.combines() {
@@ -353,8 +370,7 @@ impl Projection {
 
     /// The result for a group that a replica has computed: the values of its first row, and then its aggregates.
     pub(crate) fn output_of_group(&mut self, values: &[Option<&[u8]>]) -> Result<Row, Error> {
-        let width = self.form.inputs.iter().filter(|input| input.is_none()).count();
-        let (first, aggregates) = values.split_at(width.min(values.len()));
+        let (first, aggregates) = values.split_at(self.form.width().min(values.len()));
         let aggregates = Row::from_iter(aggregates.iter().map(|value| value.map(Vec::from)));
         self.output(first, &aggregates).map(|(_, row)| row)
     }

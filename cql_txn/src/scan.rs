@@ -25,12 +25,14 @@ pub use page_rows::PageRows;
 pub(crate) use start::Partitions;
 pub use values::HeldValues;
 
+use crate::BodyKind;
 use crate::bind::{Bound, Prepared};
+use crate::grouping::Grouping;
 use crate::overflow::{self, Warnings};
 use crate::plan::PageLimit;
 use crate::projection::Projection;
 use crate::result::{Outcome, Partial, Portion, PortionRow, response_size};
-use crate::template::{PLAN_BYTES_MAX, PageRead};
+use crate::template::{PLAN_BYTES_MAX, PageRead, ReturningUse};
 use access::Choice;
 use cql_schema::{Schema, Storage};
 use cql_value::error::Error;
@@ -249,8 +251,27 @@ impl Scan {
         let bytes_max = self.attempt_bytes_max;
         let read = PageRead { keys, after: None, left, partition_left: self.per_partition, budget, page, bytes_max };
         let mut bound = prepared.bind_page(&self.values.get(), &read)?;
+        if bound.body.kind == BodyKind::Plan.tag()
+            && let Some(grouping) = self.aggregates_at_replica(prepared)
+        {
+            bound.body = grouping.attach(&bound.body);
+        }
         bound.projection = self.projection.clone().map(Box::new);
         Ok(bound)
+    }
+
+    /// The aggregates of a statement that names one partition, if its replica can compute them.
+    fn aggregates_at_replica(&self, prepared: &Prepared) -> Option<Grouping> {
+        if self.keys.len() != 1 || self.version < ClusterVersion::V7 || prepared.storage() != Storage::Accord {
+            return None;
+        }
+        match (&self.projection, &prepared.template().returning) {
+            (Some(projection), _) => projection.grouping.clone().filter(|_| projection.form().is_one_group()),
+            (None, ReturningUse::Rows { items, .. }) if self.combined.is_some() => {
+                Some(Grouping::of_items(items, prepared.result_columns()?))
+            }
+            (None, _) => None,
+        }
     }
 
     /// One read for each partition in `asked`.

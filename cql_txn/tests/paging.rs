@@ -20,6 +20,8 @@ const EVERY: i64 = -1;
 #[derive(Default, Debug)]
 pub(crate) struct Cost {
     attempts: usize,
+    /// The data that a replica returns for the attempts.
+    attempt_bytes: usize,
     reads: usize,
     listed: usize,
     ranges: usize,
@@ -64,6 +66,10 @@ impl Pager {
             match scan.step(&prepared, &schema)? {
                 ScanStep::Attempt(bound) => {
                     self.cost.attempts += 1;
+                    for (key, rows) in bound.keys.iter().filter_map(|key| self.world.rows.get_key_value(key)) {
+                        self.cost.attempt_bytes +=
+                            CqlSemantics.read(&bound.body, key, &mut &*rows, self.world.now()).len();
+                    }
                     let TxnResult { outcome, warnings, .. } = self.world.run_projected(bound)?;
                     match outcome {
                         Outcome::Rows(rows) => return Ok(Scanned { rows, next: None, warnings }),
@@ -316,6 +322,40 @@ fn a_result_that_fits_a_page_comes_from_one_transaction() {
         pager.cost = Cost::default();
         assert!(pager.pages(&text, Some(40)) == [pager.unpaged(&text)]);
         assert_eq!((pager.cost.attempts, pager.cost.reads), (attempts, 0), "{selection} {filter}");
+    }
+}
+
+#[test]
+fn the_replica_aggregates_a_named_partition() {
+    let mut pager = Pager::of(World::new());
+    pager.world.ok("CREATE TABLE m (k int, c int, v int, d double, e decimal, tags set<int>, PRIMARY KEY (k, c))");
+    for c in 0..200 {
+        let d = 1.0 / f64::from(c + 1);
+        pager.world.ok(&format!("INSERT INTO m (k, c, v, d, e, tags) VALUES (1, {c}, {}, {d:e}, {c}.5, {{1}})", c % 7));
+        pager.world.ok(&format!("INSERT INTO m (k, c, v) VALUES (2, {c}, 2000000000)"));
+    }
+    for (text, is_at_replica) in [
+        ("SELECT count(*), count(d), min(d), max(c), sum(v), avg(v), avg(e), c FROM m WHERE k = 1", true),
+        ("SELECT avg(d), sum(d), count(*), c FROM m WHERE k = 1 AND c > 20", true),
+        ("SELECT JSON count(*) FROM m WHERE k = 1", true),
+        ("SELECT avg(d) * 2, max(v) FROM m WHERE k = 1 AND v = 3 ALLOW FILTERING", true),
+        ("SELECT avg(d), min(v), c FROM m WHERE k = 1 AND v = 99 ALLOW FILTERING", true),
+        ("SELECT sum(v), min(v), c FROM m WHERE k = 1 AND v = 99 ALLOW FILTERING", true),
+        ("SELECT count(*), sum(v) FROM m WHERE k = 1 PER PARTITION LIMIT 150", true),
+        ("SELECT count(*), avg(d) FROM m WHERE k = 3", true),
+        ("SELECT avg(v), count(d) FROM m WHERE k = 2", true),
+        ("SELECT sum(v) FROM m WHERE k = 2", false),
+        ("SELECT count(tags) FROM m WHERE k = 1", false),
+        ("SELECT sum(v + 1) FROM m WHERE k = 1", false),
+        ("SELECT count(*) FROM m WHERE k IN (1, 2)", false),
+    ] {
+        pager.cost = Cost::default();
+        let found = pager.page(text, &[], Page { size: Some(10), state: None }).map(|page| page.rows);
+        let expected = pager.world.run(text, &[]).map(|result| result.outcome);
+        let expected =
+            expected.and_then(|of| if let Outcome::Rejected(error) = of { Err(error) } else { Ok(rows(of)) });
+        assert_eq!(found, expected, "{text}");
+        assert_eq!((pager.cost.attempts, pager.cost.attempt_bytes < 200), (1, is_at_replica), "{text}");
     }
 }
 

@@ -135,7 +135,8 @@ impl Scan {
     /// The range read that goes on inside the last partition, if that is cheaper than a transaction. It neither fills the
     /// cache nor encodes the rows twice, but has no use for an index.
     pub(super) fn read_rest(&mut self, prepared: &Prepared) -> Result<Option<ScanStep>, Error> {
-        let is_cheaper = self.choice.access == Access::TokenRange
+        let aggregates_named = self.choice.access == Access::Partitions && self.combined.is_some();
+        let is_cheaper = (self.choice.access == Access::TokenRange || aggregates_named)
             && prepared.storage() == Storage::Accord
             && !self.ranges.has_declined;
         let Some(key) = self.position.as_ref().map(|position| position.key.clone()).filter(|_| is_cheaper) else {

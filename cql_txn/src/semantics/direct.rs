@@ -1,4 +1,4 @@
-//! Selects rows for a range read straight from their entries.
+//! Selects rows for a range read or an aggregate straight from their entries.
 //!
 //! A transaction encodes what it reads, so that another node can execute it. A range read executes where it reads, so for
 //! the usual plans it can filter each stored row and hand its values on in one pass.
@@ -53,6 +53,35 @@ pub(super) struct Pass<'p> {
     /// Seconds since 1970.
     pub(super) now: u64,
     pub(super) visited: &'p Counter,
+    /// Present in a transaction, whose data must not depend on what a replica has purged. It then limits the pass in
+    /// place of [`VISITED_BYTES_MAX`].
+    pub(super) live: Option<&'p LiveRows>,
+}
+
+/// The live rows that a pass has read, whether or not they were selected.
+pub(super) struct LiveRows {
+    count: Counter,
+    /// Of the clustering keys and values.
+    bytes_left: Counter,
+}
+
+impl LiveRows {
+    pub(super) fn within(bytes: usize) -> Self {
+        Self { count: Counter::default(), bytes_left: Counter::new(bytes) }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.count.get()
+    }
+
+    /// Returns `None` if the earlier rows have used up the bytes.
+    fn add(&self, clustering: &[u8], values: &[Option<&[u8]>]) -> Option<()> {
+        let left = self.bytes_left.get().checked_sub(1)?;
+        let bytes = clustering.len() + values.iter().flatten().map(|value| value.len()).sum::<usize>();
+        self.bytes_left.set(left.saturating_sub(bytes));
+        self.count.update(|count| count + 1);
+        Some(())
+    }
 }
 
 impl Direct {
@@ -100,7 +129,7 @@ impl Direct {
         rows: &mut dyn PartitionReader,
         mut take: impl FnMut(&[u8], &[Option<&[u8]>]) -> bool,
     ) -> End {
-        let Pass { plan, terms, key, now, visited } = *pass;
+        let Pass { plan, terms, key, now, visited, live } = *pass;
         let Returning::Rows { items, filters, per_partition, .. } = &plan.steps.returning else { return End::Declined };
         let read = &plan.steps.reads[0];
         let table_index = plan.steps.keys[read.key].table;
@@ -142,6 +171,9 @@ impl Direct {
                 columns[*index] =
                     Some(Some(&**value).filter(|value| !table.columns[*index].ty.is_narrower_than(value))?);
             }
+            if let Some(live) = live {
+                live.add(clustering, &columns)?;
+            }
             let column = |index: usize| (&table.columns[index].ty, columns[index].map(Cow::Borrowed));
             if filters.iter().all(|filter| filter.passes(column)) {
                 let mut values = Values::new();
@@ -155,7 +187,7 @@ impl Direct {
             live_left = live_left.saturating_sub(1);
             Some(live_left > 0 && selected_left > 0)
         };
-        let mut bytes_left = VISITED_BYTES_MAX.get();
+        let mut bytes_left = if live.is_some() { usize::MAX } else { VISITED_BYTES_MAX.get() };
         let mut last: SmallVec<u8, 32> = SmallVec::new();
         // Present once the pass has ended early, with whether the partition is complete.
         let mut ended = None;

@@ -104,8 +104,14 @@ impl Selector<'_> {
         take: impl FnMut(&[u8], &[Option<&[u8]>]) -> bool,
     ) -> End {
         let Self { reads, at, .. } = self;
-        let pass =
-            Pass { plan: reads.plan(), terms: reads.term.as_ref(), key, now: seconds_of(*at), visited: &reads.visited };
+        let pass = Pass {
+            plan: reads.plan(),
+            terms: reads.term.as_ref(),
+            key,
+            now: seconds_of(*at),
+            visited: &reads.visited,
+            live: None,
+        };
         self.direct.as_ref().map_or(End::Declined, |direct| direct.select(&pass, rows, take))
     }
 

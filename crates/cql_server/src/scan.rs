@@ -346,8 +346,7 @@ fn list_keys(
 async fn listed(backend: &dyn Backend, list: ListKeys, quorum: Option<QuorumOptions>) -> Result<KeysListed, Error> {
     let (sender, receiver) = oneshot::channel();
     list_keys(backend, (list, None), quorum, move |listed| drop(sender.send(listed)));
-    let RangeRead { parts, through } = receiver.await.map_err(|_| dropped(TxnKind::Read))??;
-    Ok(KeysListed { keys: parts.into_iter().map(|part| part.last).collect(), is_all: through.is_none() })
+    Ok(receiver.await.map_err(|_| dropped(TxnKind::Read))??.into())
 }
 
 /// Lists the ranges concurrently, and with a `body` reads them.

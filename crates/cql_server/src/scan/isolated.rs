@@ -43,7 +43,7 @@ pub(super) async fn run(
     // A long scan needs no snapshot, so it must not wait for one that cannot open.
     let tries_without = match isolation {
         Isolation::UnlessOneRow => true,
-        Isolation::UnlessPaged => !server.backend().peers().can_fence(group),
+        Isolation::UnlessPaged => server.backend().peers().fence_shortfall(group).is_some(),
         Isolation::Never | Isolation::Always => false,
     };
     if tries_without && let Some(found) = run_without_snapshot(server, statement, reply, scan.clone()).await? {
