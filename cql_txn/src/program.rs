@@ -10,7 +10,7 @@
 //! views, unique indexes, row images and interactive transactions all run this way.
 //!
 //! ```text
-//! body       shares keys u8 | length | head | work         both in MessagePack; a replica decodes only the head
+//! body       class u8 | length | head | work         both in MessagePack; a replica decodes only the head
 //! ```
 
 mod builder;
@@ -18,6 +18,7 @@ mod cells;
 mod claimant;
 mod claims;
 mod column_filter;
+mod conflict;
 pub mod contention;
 mod driver;
 mod duplicates;
@@ -39,7 +40,7 @@ pub use claimant::Interactive;
 pub(crate) use column_filter::{ColumnFilter, ColumnTest};
 pub use driver::{Aborted, Driver, DriverAction, DriverOptions, TxnAnswer};
 pub use duplicates::{duplicates_in, read_duplicates};
-pub(crate) use fetch::{read_after, reader};
+pub(crate) use fetch::{RangeScout, read_after, reader};
 pub use guesser::{Guesser, Verdict};
 pub(crate) use job::Inheritance;
 pub use job::JobRead;
@@ -67,6 +68,11 @@ const QUICK_USES_MAX: usize = 160;
 /// The layout of a body with selective reads or filtered views. It only adds variants and trailing fields.
 pub(crate) const LAYOUT_2: u8 = 2;
 
+/// The classes of a body: it may share keys with the other members of a bundle, or from cluster version 7 is a step of
+/// a build. With 0 it has keys of its own.
+const SHARES_KEYS: u8 = 1;
+const BULK: u8 = 2;
+
 /// A bound program, without its footprint.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Program {
@@ -76,6 +82,8 @@ pub struct Program {
     uses: usize,
     /// The body of [`Step::Native`].
     native: Option<Blob>,
+    /// See [`Semantics::is_bulk`].
+    is_bulk: bool,
     /// The [`Bound::warnings`] of an interactive transaction's statements that its client has yet to get.
     pub warnings: Vec<String>,
 }
@@ -133,6 +141,9 @@ pub(crate) struct Statement {
     pub(crate) derived: Vec<Derived>,
     /// If the client has seen its result, the digest that the result must still have.
     pub(crate) digest: Option<[u8; 16]>,
+    /// Whether the error for another digest names what the statement reads. From cluster version 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) names_conflict: bool,
 }
 
 impl Statement {
@@ -233,7 +244,8 @@ impl Program {
             fetches: Vec::from_iter(fetches),
         };
         let mut bytes = Vec::with_capacity(self.bytes() + 256);
-        bytes.push(u8::from(may_share && footprint.values().flatten().all(Fetch::is_small)));
+        let shares_keys = may_share && footprint.values().flatten().all(Fetch::is_small);
+        bytes.push(if self.is_bulk { BULK } else { u8::from(shares_keys) * SHARES_KEYS });
         put_bytes(&mut bytes, &encode(&head));
         rmp_serde::encode::write(&mut bytes, &self.work).expect("bound expressions can be encoded into a vector");
         let is_new = self.work.is_selective || footprint.values().flatten().any(Fetch::needs_version_5);
@@ -278,7 +290,16 @@ fn generations(body: &Blob) -> Option<Vec<(TableId, u32)>> {
 
 /// See [`Semantics::bundling`].
 pub(crate) fn bundling(body: &Blob) -> Bundling {
-    if body.bytes.first() == Some(&1) { Bundling::Shared } else { Bundling::Apart }
+    match body.bytes.first() {
+        Some(&SHARES_KEYS) => Bundling::Shared,
+        Some(&BULK) => Bundling::Never,
+        _ => Bundling::Apart,
+    }
+}
+
+/// See [`Semantics::is_bulk`].
+pub(crate) fn is_bulk(body: &Blob) -> bool {
+    body.bytes.first() == Some(&BULK)
 }
 
 /// See [`Semantics::evades_views`].

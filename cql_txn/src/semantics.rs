@@ -3,6 +3,7 @@
 //! Errors and warnings raised during execution are part of the replicated outcome. Nodes of different releases must
 //! produce the same bytes, so these texts cannot change within a plan version.
 
+mod aggregate;
 pub(crate) mod by_timestamp;
 pub(crate) mod collect;
 pub(crate) mod copy;
@@ -29,6 +30,7 @@ mod writes;
 pub use mutants::MutantSemantics;
 
 use crate::allowance::{self, Allowance};
+use crate::grouping::Grouping;
 use crate::index::RowTerms;
 use crate::once::{self, REQUESTS_TABLE};
 use crate::plan::{Plan, PlanWrite, WriteKind, layout_of};
@@ -73,7 +75,8 @@ impl Semantics for CqlSemantics {
                 version == crate::BLOB_VERSION
             }
             BodyKind::LateWrite => matches!(version, crate::BLOB_VERSION | crate::LATE_WRITE_VERSION_2),
-            BodyKind::Ranked | BodyKind::Grouped | BodyKind::Bundle => false,
+            BodyKind::Grouped => layout_of(version) == crate::PLAN_VERSION_2,
+            BodyKind::Ranked | BodyKind::Bundle => false,
         });
         if is_known {
             Ok(())
@@ -95,16 +98,12 @@ impl Semantics for CqlSemantics {
             Some(BodyKind::Plan | BodyKind::Once | BodyKind::Indexed) => {
                 reads_of(body).map_or_else(Vec::new, |reads| reads.collect(key, rows, at))
             }
+            Some(BodyKind::Grouped) => aggregate::read(body, key, rows, at)
+                .or_else(|| Some(reads_of(body)?.collect(key, rows, at)))
+                .unwrap_or_default(),
             Some(BodyKind::Register) => register::read(&body.bytes, rows, at).unwrap_or_default(),
             Some(BodyKind::LateWrite) => late::read(body, rows, at).unwrap_or_default(),
-            Some(
-                BodyKind::Ddl
-                | BodyKind::Roles
-                | BodyKind::BatchCopy
-                | BodyKind::Ranked
-                | BodyKind::Grouped
-                | BodyKind::Bundle,
-            )
+            Some(BodyKind::Ddl | BodyKind::Roles | BodyKind::BatchCopy | BodyKind::Ranked | BodyKind::Bundle)
             | None => Vec::new(),
         }
     }
@@ -116,7 +115,7 @@ impl Semantics for CqlSemantics {
         if body.kind == BodyKind::Program.tag() {
             return program::reader(body, at);
         }
-        let reads = reads_of(body);
+        let reads = if body.kind == BodyKind::Grouped.tag() { None } else { reads_of(body) };
         Box::new(move |key, rows| match &reads {
             Some(reads) if !matches!(key.table, SCHEMA_TABLE | ROLES_TABLE | REQUESTS_TABLE) => {
                 reads.collect(key, rows, at)
@@ -126,7 +125,14 @@ impl Semantics for CqlSemantics {
     }
 
     fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn RangeReader + 'a>> {
+        if body.kind == BodyKind::Program.tag() {
+            return Some(Box::new(program::RangeScout::of(body, at)?));
+        }
         Some(Box::new(range::PageReader::of(body, at)?))
+    }
+
+    fn is_bulk(&self, body: &Blob) -> bool {
+        body.kind == BodyKind::Program.tag() && program::is_bulk(body)
     }
 
     fn is_blind(&self, body: &Blob) -> bool {
@@ -144,11 +150,13 @@ impl Semantics for CqlSemantics {
         let Some(kind) = BodyKind::of(body) else { return SizeLimits::STANDARD };
         let is_large = match kind {
             BodyKind::Bundle => return bundle::LIMITS,
-            BodyKind::Plan | BodyKind::Once | BodyKind::Indexed => body.version & crate::PLAN_LARGE != 0,
+            BodyKind::Plan | BodyKind::Once | BodyKind::Indexed | BodyKind::Grouped => {
+                body.version & crate::PLAN_LARGE != 0
+            }
             BodyKind::Program | BodyKind::ModeCopy | BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy => {
                 true
             }
-            BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked | BodyKind::Grouped => false,
+            BodyKind::Ddl | BodyKind::Roles | BodyKind::Ranked => false,
         };
         if is_large { SizeLimits::LARGE } else { SizeLimits::STANDARD }
     }
@@ -168,7 +176,8 @@ impl Semantics for CqlSemantics {
             _ if Allowance::limit_of(body).is_some() && allowance::lacks_data(data) => Err(Allowance::error()),
             Some(BodyKind::Program) => program::execute(body, at, data),
             Some(BodyKind::Plan | BodyKind::Once | BodyKind::Indexed) => execute_plan(body, at, data),
-            Some(BodyKind::Ranked | BodyKind::Grouped | BodyKind::Bundle) | None => Err(unreadable(body)),
+            Some(BodyKind::Grouped) => aggregate::execute(data).map_or_else(|| execute_plan(body, at, data), Ok),
+            Some(BodyKind::Ranked | BodyKind::Bundle) | None => Err(unreadable(body)),
         };
         execution.unwrap_or_else(|error| reject(&error))
     }
@@ -256,18 +265,16 @@ pub fn only_deletes(body: &Blob) -> bool {
     writes.peek().is_some() && !writes.any(adds_data)
 }
 
-/// The encoded plan of a body, without its request id or term; `None` if the body is of another kind.
+/// The encoded plan of a body, without its request id, term or grouping; `None` if the body is of another kind.
 fn plan_bytes(body: &Blob) -> Option<&[u8]> {
     match BodyKind::of(body)? {
         BodyKind::Plan => Some(&body.bytes),
         BodyKind::Indexed => RowTerms::open(body.kind, &body.bytes).map(|(_, plan)| plan),
         BodyKind::Once => once::open(body).map(|(_, plan)| plan),
-        BodyKind::Program
-        | BodyKind::Bundle
-        | BodyKind::Ranked
-        | BodyKind::Grouped
-        | BodyKind::Ddl
-        | BodyKind::Roles => None,
+        BodyKind::Grouped => {
+            Grouping::open(&body.bytes).filter(|(_, kind, _)| *kind == BodyKind::Plan.tag()).map(|(.., plan)| plan)
+        }
+        BodyKind::Program | BodyKind::Bundle | BodyKind::Ranked | BodyKind::Ddl | BodyKind::Roles => None,
         BodyKind::Register | BodyKind::LateWrite | BodyKind::BatchCopy | BodyKind::ModeCopy => None,
     }
 }

@@ -4,7 +4,6 @@ use crate::world::World;
 use cql_txn::program::{BuildTask, Builder, JobRights, TaskResult};
 use cql_txn::{Job, JobState};
 use protocol::Micros;
-use protocol::message::KeysListed;
 
 const TABLE: &str = "CREATE TABLE t (p int, c int, a int, b text, PRIMARY KEY (p, c))";
 
@@ -61,7 +60,7 @@ fn each_row_has_one_turn_under_rival_builders_and_lost_answers() {
         let result = match builder.poll(now, &world.schema(), &|_, _, _| true) {
             None if job(&world, "j").state == JobState::Done => break,
             None => continue,
-            Some(BuildTask::List(list)) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),
+            Some(BuildTask::List(list, body)) => world.list(&list, body.as_ref()),
             Some(BuildTask::Transact(bound)) => {
                 let result = world.run_body(&bound.keys, &bound.body);
                 late.push(bound);

@@ -1,10 +1,9 @@
 //! Two nodes build one view, because each takes the other for down.
 
 use crate::world::World;
-use cql_txn::Build;
 use cql_txn::program::{BuildTask, Builder, TaskResult};
-use protocol::Micros;
-use protocol::message::KeysListed;
+use cql_txn::{Build, CqlSemantics};
+use protocol::{Micros, Semantics, TxnKind};
 
 #[test]
 fn two_builders_get_through_a_partition_that_takes_several_reports() {
@@ -22,7 +21,7 @@ fn two_builders_get_through_a_partition_that_takes_several_reports() {
         let schema = world.schema();
         let builder = &mut builders[usize::from(schema.version.is_multiple_of(2))];
         let result = match builder.poll(now, &schema, &|_, _, _| true) {
-            Some(BuildTask::List(list)) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),
+            Some(BuildTask::List(list, body)) => world.list(&list, body.as_ref()),
             Some(BuildTask::Transact(bound)) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),
             // It waits for the other to report again.
             None => continue,
@@ -31,6 +30,34 @@ fn two_builders_get_through_a_partition_that_takes_several_reports() {
     }
     assert_eq!(world.schema().table("bank", "by_g").unwrap().build(), Build::Done);
     assert_eq!(world.rows_of("SELECT c FROM by_g WHERE g = 7").len(), 100);
+}
+
+#[test]
+fn a_build_scouts_narrow_partitions_while_it_lists_them_and_fills_no_cache() {
+    let mut world = with_announced_view();
+    for p in 2..=100 {
+        world.ok(&format!("INSERT INTO narrow (p, g) VALUES ({p}, 7)"));
+    }
+    let mut builder = Builder::new(u64::MAX);
+    let mut batches = 0;
+    while let Some(task) = builder.poll(Micros(0), &world.schema(), &|_, _, _| true) {
+        let result = match task {
+            BuildTask::List(list, body) => {
+                let listed = world.list(&list, body.as_ref());
+                world.ok("UPDATE narrow SET g = 8 WHERE p = 50");
+                world.ok("DELETE FROM narrow WHERE p = 51");
+                listed
+            }
+            BuildTask::Transact(bound) => {
+                assert_eq!(bound.kind, TxnKind::Write, "no transaction scouts");
+                batches += usize::from(CqlSemantics.is_bulk(&bound.body));
+                TaskResult::Executed(world.run_body(&bound.keys, &bound.body))
+            }
+        };
+        builder.on_result(Micros(0), result);
+    }
+    assert_eq!(batches, 3);
+    assert_eq!([7, 8].map(|g| world.rows_of(&format!("SELECT p FROM by_g WHERE g = {g}")).len()), [98, 1]);
 }
 
 /// A table with one row, and its view `by_g`.
@@ -54,7 +81,7 @@ fn a_builder_takes_over_only_while_the_one_before_it_makes_no_progress() {
         while let Some(task) = builder.poll(now, &world.schema(), &|_, _, _| true) {
             seconds_at_work.push(second);
             let result = match task {
-                BuildTask::List(list) => TaskResult::Listed(KeysListed::of(world.rows.keys(), &list)),
+                BuildTask::List(list, body) => world.list(&list, body.as_ref()),
                 BuildTask::Transact(bound) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),
             };
             builder.on_result(now, result);

@@ -22,7 +22,8 @@ impl<H: Hooks> CommandStore<H> {
         if reply_to.txn_id.epoch() < self.config.topology.reshaped() {
             return self.refuse(turn, reply_to, "the topology has changed");
         }
-        let deps = self.recent_writes_at(reply_to.txn_id, &listed.keys);
+        let keys = if self.hooks.mutant(Mutant::ListingNamesNoWrites) { &[] } else { &listed.keys[..] };
+        let deps = self.recent_writes_at(reply_to.txn_id, keys);
         self.answer(turn, reply_to, ReplyVerb::ListedWithDeps(ListedWithDeps { listed, deps }), false);
     }
 

@@ -107,7 +107,7 @@ impl ListingKeys {
     }
 
     /// The writes at `keys`, if each replica that has answered has named them for all of its keys.
-    fn named_writes<H>(&self, env: &Env<'_, H>, keys: &[Key]) -> Option<Deps> {
+    fn named_writes<H: Hooks>(&self, env: &Env<'_, H>, keys: &[Key]) -> Option<Deps> {
         let has_all = |(node, named): &(NodeId, ListedWithDeps)| {
             let is_own = |key: &&Key| {
                 env.config
@@ -118,7 +118,8 @@ impl ListingKeys {
             let own = &named.listed.keys;
             own.starts_with(keys) || keys.iter().filter(is_own).all(|key| own.binary_search(key).is_ok())
         };
-        let is_agreed = !self.named.is_empty() && self.named.iter().all(has_all);
+        let is_agreed =
+            !self.named.is_empty() && (self.named.iter().all(has_all) || env.hooks.mutant(Mutant::ListingsNotCompared));
         is_agreed.then(|| self.named.iter().fold(Deps::NONE, |all, (_, named)| all.union(&named.deps)))
     }
 

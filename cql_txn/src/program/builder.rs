@@ -19,6 +19,7 @@
 
 mod copy;
 mod listing;
+mod read_ahead;
 mod walk;
 
 use super::duplicates;
@@ -27,8 +28,8 @@ use crate::{Bound, Outcome, decode_result};
 use copy::{Copy, Progress};
 use cql_schema::ddl::{Ddl, JobChange, ViewChange};
 use cql_schema::{Build, Fence, Job, JobState, JobWork, Keyspace, Schema, Table};
-use protocol::message::{KeysListed, ListKeys};
-use protocol::{Blob, Micros, TableId};
+use protocol::message::{ListKeys, RangeRead};
+use protocol::{Blob, ClusterVersion, Micros, TableId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use walk::{Next, Subject, Walk};
@@ -48,8 +49,8 @@ const STEP_TIMEOUT: Micros = Micros::from_secs(2);
 /// Work for the host, which answers each task with one call of [`Builder::on_result`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum BuildTask {
-    /// List keys through Accord.
-    List(ListKeys),
+    /// List keys through Accord, and with a body read their partitions on the way.
+    List(ListKeys, Option<Blob>),
     /// Run a transaction.
     Transact(Bound),
 }
@@ -67,7 +68,7 @@ pub enum Awaited {
 #[derive(Clone, PartialEq, Debug)]
 pub enum TaskResult {
     /// The keys.
-    Listed(KeysListed),
+    Listed(RangeRead),
     /// The result of the transaction.
     Executed(Blob),
     /// The task has failed, or its outcome is unknown.
@@ -167,6 +168,7 @@ pub struct Builder {
     /// See [`Self::set_batches_ended`].
     batches_ended: u64,
     job_rights: JobRights,
+    cluster_version: ClusterVersion,
 }
 
 fn stage_of(table: &Table) -> Option<Stage> {
@@ -210,6 +212,7 @@ impl Builder {
             resume_at: Micros(0),
             batches_ended: u64::MAX,
             job_rights: JobRights::None,
+            cluster_version: ClusterVersion::LATEST,
         }
     }
 
@@ -225,6 +228,11 @@ impl Builder {
     /// Changes the most bytes per second.
     pub fn set_rate(&mut self, rate: u64) {
         self.rate = rate.max(1);
+    }
+
+    /// Sets the active cluster version. Only from version 7 on does a copy read ahead, and leave the caches as they are.
+    pub fn set_cluster_version(&mut self, version: ClusterVersion) {
+        self.cluster_version = version;
     }
 
     /// Lets it run jobs, or stops that.
@@ -366,7 +374,7 @@ impl Builder {
                 }
                 Stage::Fencing(fence) => ViewChange::Confirm(id.0, fence),
                 Stage::Announced => ViewChange::Advance(id.0, Build::Copying { through: None, rows: 0 }),
-                Stage::Copying => match assignment.copy_next(now, schema, keyspace, table) {
+                Stage::Copying => match assignment.copy_next(now, (schema, keyspace, table), self.cluster_version) {
                     Progress::Task(task) => {
                         self.last = (*id, Purpose::Copy);
                         return Some(task);
@@ -495,7 +503,12 @@ impl Assignment {
         }
     }
 
-    fn copy_next(&mut self, now: Micros, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Progress {
+    fn copy_next(
+        &mut self,
+        now: Micros,
+        (schema, keyspace, view): (&Schema, &Keyspace, &Table),
+        version: ClusterVersion,
+    ) -> Progress {
         protocol::invariant!(self.stage == Stage::Copying, "no row is copied before all writers know the view");
         let stored = view.build();
         // Another node may have got further.
@@ -506,6 +519,7 @@ impl Assignment {
             self.reported_at = now;
             return Progress::Reached(copy.reached());
         }
-        copy.next(schema, keyspace, view).unwrap_or_else(|error| Progress::Reached(Build::Failed(error.message)))
+        copy.next(schema, keyspace, view, version >= ClusterVersion::V7)
+            .unwrap_or_else(|error| Progress::Reached(Build::Failed(error.message)))
     }
 }

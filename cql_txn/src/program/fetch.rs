@@ -16,7 +16,8 @@ use crate::{Allowance, BodyKind, CqlSemantics};
 use cql_value::encoding::{put_bytes, put_nullable};
 use protocol::message::ReadOk;
 use protocol::{
-    Blob, Bytes, HEADER, Key, KeyReader, PartitionReader, SOLE_ENTRY, Semantics, SizeLimits, Span, Timestamp,
+    Blob, Bytes, HEADER, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, Span,
+    Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,6 +165,42 @@ pub(crate) fn reader(body: &Blob, at: Timestamp) -> KeyReader<'_> {
             None => vec![UNREADABLE],
         }
     })
+}
+
+/// Performs the fetches of a program's only key on each partition of a range. Its data have the key and the data of each,
+/// both with their lengths.
+pub(crate) struct RangeScout {
+    head: Head,
+    at: Timestamp,
+    out: Vec<u8>,
+}
+
+impl RangeScout {
+    /// A partition with more data is left to a read of its own, so that a reply and a batch stay small.
+    const PARTITION_BYTES_MAX: usize = 16 << 10;
+
+    pub(crate) fn of(body: &Blob, at: Timestamp) -> Option<Self> {
+        let (head, _) = super::open(body).filter(|(head, _)| head.fetches.len() == 1)?;
+        Some(Self { head, at, out: Vec::new() })
+    }
+}
+
+impl RangeReader for RangeScout {
+    fn read(&mut self, key: &Key, rows: &mut dyn PartitionReader) -> bool {
+        let data = read(&self.head, key, &self.head.fetches[0].1, rows, self.at, Self::PARTITION_BYTES_MAX);
+        let Some(data) = data.filter(|data| data.len() <= Self::PARTITION_BYTES_MAX) else { return false };
+        put_bytes(&mut self.out, &key.partition);
+        put_bytes(&mut self.out, &data);
+        true
+    }
+
+    fn size(&self) -> usize {
+        self.out.len()
+    }
+
+    fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.out)
+    }
 }
 
 /// Reads what `fetches` ask of one partition. Stops once the data exceeds `bytes_max`, which fails the transaction.

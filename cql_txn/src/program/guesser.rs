@@ -117,7 +117,7 @@ impl Program {
 
     /// The read that returns the data of `footprint`.
     pub(super) fn scout(&self, footprint: &Footprint) -> Bound {
-        Self { native: self.native.clone(), ..Self::default() }.bind(footprint, true)
+        Self { native: self.native.clone(), is_bulk: self.is_bulk, ..Self::default() }.bind(footprint, true)
     }
 }
 

@@ -4,14 +4,13 @@ use super::fetch::Fetch;
 use super::job::Action;
 use super::maintain::Maintenance;
 use super::working_set::WorkingSet;
-use super::{Head, Step, Work, damaged};
+use super::{Head, Step, Work, conflict, damaged};
 use crate::allowance::{self, Allowance};
-use crate::interactive::CONFLICT;
 use crate::row::captured;
 use crate::semantics::size::{self, Failure};
 use crate::semantics::{reject, step, unreadable};
 use crate::{CqlSemantics, REQUESTS_TABLE, once, result};
-use cql_value::error::{At, Error};
+use cql_value::error::Error;
 use protocol::{Blob, Bytes, Execution, Key, Semantics, SizeLimits, Timestamp, TxnId, invariant, paranoid};
 use sha2::{Digest, Sha256};
 
@@ -73,8 +72,10 @@ impl<'r> Run<'r> {
         };
         let statement = if let Step::Statement(statement) = step { Some(statement) } else { None };
         let applied = Maintenance::new(views_and_images, &mut self.working_set, is_read_later).apply(writes, statement);
-        if !self.working_set.is_guess && digest.is_some_and(|digest| digest != digest_of(&result)) {
-            return Err(Error::invalid(At::NOWHERE, CONFLICT).into());
+        if let Some(statement) = statement.filter(|_| !self.working_set.is_guess)
+            && digest.is_some_and(|digest| digest != digest_of(&result))
+        {
+            return Err(conflict::error(statement).into());
         }
         if digest.is_none() && !self.work.returns_last {
             for warning in result::decode_result(&result)?.warnings {

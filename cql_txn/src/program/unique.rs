@@ -64,7 +64,7 @@ fn values_in<'t>(types: impl Iterator<Item = &'t Type>, key: &[u8]) -> Option<Ve
     from.end(values)
 }
 
-fn abridged_json(ty: &Type, value: &[u8]) -> String {
+pub(super) fn abridged_json(ty: &Type, value: &[u8]) -> String {
     let mut text = String::new();
     ty.put_json(&mut text, Some(value));
     if let Some((end, _)) = text.char_indices().nth(SHOWN_MAX) {

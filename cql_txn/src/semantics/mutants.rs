@@ -38,6 +38,10 @@ impl Semantics for MutantSemantics {
         CqlSemantics.has_taken_effect(result)
     }
 
+    fn is_bulk(&self, body: &Blob) -> bool {
+        CqlSemantics.is_bulk(body)
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         CqlSemantics.is_blind(body)
     }

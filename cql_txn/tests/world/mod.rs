@@ -7,7 +7,7 @@ use cql_txn::program::{BuildTask, Builder, Guesser, JobRights, Program, TaskResu
 use cql_txn::{
     Action, Bound, CqlSemantics, Error, Moment, Once, Outcome, Prepared, Schema, TxnResult, Value, schema_key,
 };
-use protocol::message::KeysListed;
+use protocol::message::{KeysListed, ListKeys, RangeRead};
 use protocol::{
     Bytes, ClusterVersion, Epoch, Hlc, Key, MemoryPartition, Micros, NodeId, SOLE_ENTRY, Semantics, Timestamp, TxnId,
     TxnKind, TxnShape,
@@ -189,13 +189,25 @@ impl World {
         self.run_builder(&mut Builder::new(u64::MAX), Micros(0), between);
     }
 
+    /// Performs a [`BuildTask::List`].
+    pub(crate) fn list(&self, list: &ListKeys, body: Option<&protocol::Blob>) -> TaskResult {
+        let mut read = RangeRead::from(KeysListed::of(self.rows.keys(), list));
+        if let Some(mut reader) = body.and_then(|body| CqlSemantics.range_reader(body, self.now())) {
+            for part in &mut read.parts {
+                part.data = reader.read(&part.last, &mut &self.rows[&part.last]).then(|| reader.take().into());
+            }
+        }
+        TaskResult::Listed(read)
+    }
+
     /// Performs all tasks that are due at `now`.
     pub(crate) fn run_builder(&mut self, builder: &mut Builder, now: Micros, mut between: impl FnMut(&mut Self)) {
         builder.set_job_rights(JobRights::Unchecked);
+        builder.set_cluster_version(self.version);
         while let Some(task) = builder.poll(now, &self.schema(), &|_, _, _| true) {
             between(self);
             let result = match task {
-                BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.rows.keys(), &list)),
+                BuildTask::List(list, body) => self.list(&list, body.as_ref()),
                 BuildTask::Transact(bound) => {
                     let captured = self.schema().dropped_tables().captured;
                     assert!(!CqlSemantics.evades_capture(&bound.body, &bound.keys, &|table| captured.contains(&table)));

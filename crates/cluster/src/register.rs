@@ -144,6 +144,10 @@ impl<L: Semantics> Semantics for WithMetadata<L> {
         self.0.has_taken_effect(result)
     }
 
+    fn is_bulk(&self, body: &Blob) -> bool {
+        self.0.is_bulk(body)
+    }
+
     fn is_blind(&self, body: &Blob) -> bool {
         !is_own(body) && self.0.is_blind(body)
     }

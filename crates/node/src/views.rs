@@ -7,7 +7,6 @@ use crate::workers::Worker;
 use cql_server::{Answer, NewTxn};
 use cql_txn::program::{BuildTask, Builder, JobRights, TaskResult};
 use feed::coverage::{self, Keys};
-use protocol::message::KeysListed;
 use protocol::{ClusterVersion, Micros, NoHooks, NodeSet, TableId};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -58,6 +57,7 @@ async fn drive(views: &Views, mut builder: Builder) {
             report_at = None;
         }
         builder.set_rate(views.view.reloaded.load().cluster.stream_rate);
+        builder.set_cluster_version(*views.view.cluster_version.borrow());
         builder.set_job_rights(job_rights(&views.view));
         let statuses = views.topology.statuses();
         let cluster = views.view.cluster.load_full();
@@ -93,12 +93,10 @@ fn job_rights(view: &ClusterView) -> JobRights {
 
 async fn perform(worker: &Worker, task: BuildTask) -> Option<TaskResult> {
     match task {
-        BuildTask::List(list) => {
+        BuildTask::List(list, body) => {
             let (sender, receiver) = oneshot::channel();
-            worker.list_keys(list, None, Box::new(move |listed| drop(sender.send(listed))));
-            let read = receiver.await.ok()?.ok()?;
-            let keys = read.parts.into_iter().map(|part| part.last).collect();
-            Some(TaskResult::Listed(KeysListed { keys, is_all: read.through.is_none() }))
+            worker.list_keys(list, body, Box::new(move |listed| drop(sender.send(listed))));
+            Some(TaskResult::Listed(receiver.await.ok()?.ok()?))
         }
         BuildTask::Transact(bound) => match worker.transact(NewTxn::of(bound, false)).await? {
             (Answer::Applied { result, .. }, _) => Some(TaskResult::Executed(result)),

@@ -51,6 +51,10 @@ pub enum Mutant {
     RangeReadIgnoresDeps,
     /// A range read goes on beyond the keys for which a quorum has named the writes.
     RangeReadPassesDeps,
+    /// A replica that lists keys through an index names no writes at them.
+    ListingNamesNoWrites,
+    /// An index query skips its round for the recent writes although the replicas have listed different keys.
+    ListingsNotCompared,
     /// If one member of a bundle is deferred, all run again.
     BundleRetriedWhole,
     /// A bundle of ephemeral reads takes the data of a key at which its reader has missed a write.
@@ -313,7 +317,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// Every mutant.
-    pub const ALL: [Self; 152] = [
+    pub const ALL: [Self; 154] = [
         Self::ApplyBeforeDependencies,
         Self::FastQuorumMinusOne,
         Self::RecoveryIgnoresFastRejects,
@@ -356,6 +360,8 @@ impl Mutant {
         Self::BundleTakesFastQuorum,
         Self::RangeReadIgnoresDeps,
         Self::RangeReadPassesDeps,
+        Self::ListingNamesNoWrites,
+        Self::ListingsNotCompared,
         Self::EphemeralReadSkipsWait,
         Self::EarlyReadMissesCollected,
         Self::VoterReadsBeforeApplying,

@@ -119,6 +119,11 @@ pub trait Semantics: Send + Sync + 'static {
         None
     }
 
+    /// Whether `body` is a step of bulk work. Its reads fill no cache, so that they evict none of the clients' rows.
+    fn is_bulk(&self, _body: &Blob) -> bool {
+        false
+    }
+
     /// Whether `body` reads nothing, so that its outcome does not depend on stored data.
     fn is_blind(&self, _body: &Blob) -> bool {
         false

@@ -22,6 +22,15 @@ pub struct StoredIndex {
     pub built_below: Option<Bytes>,
 }
 
+impl StoredIndex {
+    /// The share of the ring that is indexed, rounded down. Only a built index has 100.
+    pub fn percent(&self) -> u8 {
+        let Some(next) = &self.built_below else { return 100 };
+        let token = key::decode_entry(next).map_or(i64::MIN, |(key, _)| key.routing.token.0);
+        ((u128::from(token.abs_diff(i64::MIN)) * 100) >> 64) as u8
+    }
+}
+
 /// An index that should exist: its id, the id of its table, and its definition.
 pub type WantedIndex = (TableId, TableId, Bytes);
 

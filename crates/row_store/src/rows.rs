@@ -378,7 +378,8 @@ impl Rows {
     }
 
     fn read_cached(&mut self, body: &Blob, at: Timestamp, keys: impl ExactSizeIterator<Item = Key>) -> Captured {
-        let share = (FILLS_SHARED / (1 + self.loading_count)).max(FILL_MIN).min(self.cache.partition_max() / 2);
+        let most = if self.config.semantics.is_bulk(body) { 0 } else { self.cache.partition_max() / 2 };
+        let share = (FILLS_SHARED / (1 + self.loading_count)).max(FILL_MIN).min(most);
         let fill_budget = FillBudget { ordinary: share.min(FILL_MAX), large: share.saturating_sub(FILL_MAX) };
         let mut captured = Captured { data: Vec::with_capacity(keys.len()), fill_budget, ..Captured::default() };
         let empty = CachedPartition::default();

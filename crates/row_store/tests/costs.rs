@@ -124,6 +124,25 @@ fn a_read_of_many_large_partitions_ends_once_it_exceeds_the_limit() {
 }
 
 #[test]
+fn a_bulk_read_uses_the_cache_but_adds_nothing_to_it() {
+    let mut rows = crate::toy::rows(1 << 20);
+    let keys = [key(0, 1), key(0, 2)];
+    for key in &keys {
+        rows.apply(at(1), &[(key.clone(), put(0, NEVER, b"row"))]).unwrap();
+    }
+    let read = |rows: &mut Rows, kind, key| {
+        let body = protocol::Blob { kind, ..select(0, u32::MAX, false, 9) };
+        let RowAnswer::Data { data, .. } = answer(rows, query(body, key, 2)) else { panic!("no data") };
+        assert!(data[0].1.ends_with(b"row"));
+    };
+    read(&mut rows, 1, &keys[0]);
+    for key in &keys {
+        read(&mut rows, 2, key);
+    }
+    assert_eq!((rows.usage().cached_partitions, rows.usage().hits), (1, 1));
+}
+
+#[test]
 fn small_changes_to_a_large_entry_cost_in_proportion_to_their_number() {
     let merged_bytes = |count: u32| {
         let merged = Arc::new(AtomicUsize::new(0));

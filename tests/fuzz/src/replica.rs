@@ -109,7 +109,7 @@ impl Replica {
         let mut builder = Builder::new(u64::MAX);
         while let Some(task) = builder.poll(Micros(0), &self.schema(), &|_, _, _| true) {
             let result = match task {
-                BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.rows.keys(), &list)),
+                BuildTask::List(list, _) => TaskResult::Listed(KeysListed::of(self.rows.keys(), &list).into()),
                 BuildTask::Transact(bound) => {
                     let execution = self.execute(&bound.keys, &bound.body);
                     self.apply(&execution.writes);

@@ -127,7 +127,10 @@ impl Search {
             Mutant::AbsentCoordinatorRejects => (Island, None, 2000, &["I7", "T-DSG"]),
             Mutant::LaterCoordinatorsUnheeded => (Island, five, 5000, &["I1", "I2", "I3", "I4"]),
             Mutant::ShedUnsettled => (Swarm, None, 500, &["T-OUTCOME", "I16"]),
-            Mutant::RangeReadIgnoresDeps | Mutant::RangeReadPassesDeps => (Swarm, None, 100_000, &["T-RANGE"]),
+            Mutant::RangeReadIgnoresDeps
+            | Mutant::RangeReadPassesDeps
+            | Mutant::ListingNamesNoWrites
+            | Mutant::ListingsNotCompared => (Swarm, None, 100_000, &["T-RANGE"]),
             Mutant::BundleRetriedWhole => (Swarm, None, 500, &["I16", "T-DSG"]),
             Mutant::BundledReadIgnoresDeps => (Swarm, None, 100_000, &["T-DSG", "T-RANGE"]),
             Mutant::BundleWaitsWhole => (Storm, Some(Layout::FiveOverlapping), 500, &["T-LIVE"]),

@@ -288,7 +288,11 @@ impl Semantics for ListsAndSchema {
     }
 
     fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn protocol::RangeReader + 'a>> {
-        ListAppend.range_reader(body, at)
+        self.language(body).0.range_reader(body, at)
+    }
+
+    fn is_bulk(&self, body: &Blob) -> bool {
+        self.language(body).0.is_bulk(body)
     }
 
     fn is_blind(&self, body: &Blob) -> bool {

@@ -20,7 +20,7 @@ const SCHEDULES: [(Mutant, &str); 7] = [
 ];
 
 /// The bugs that no random search finds within a test's time.
-const ONLY_SCRIPTED: [Mutant; 62] = [
+const ONLY_SCRIPTED: [Mutant; 64] = [
     Mutant::OvertakenAttemptVotedFast,
     Mutant::DoubtedAttemptExecutesLater,
     Mutant::OvertakenAttemptAdmitted,
@@ -66,6 +66,8 @@ const ONLY_SCRIPTED: [Mutant; 62] = [
     Mutant::OvertakenReadKeepsTime,
     Mutant::RangeReadIgnoresDeps,
     Mutant::RangeReadPassesDeps,
+    Mutant::ListingNamesNoWrites,
+    Mutant::ListingsNotCompared,
     Mutant::BundledReadIgnoresDeps,
     Mutant::FeedClosesNothing,
     Mutant::FeedPassesUnfinished,

@@ -1,12 +1,14 @@
 //! Copies the rows of a base table into one view, a batch at a time: a read finds the keys, and a write fills them.
 
 use super::listing::Listing;
+use super::read_ahead::ReadAhead;
 use super::{BuildTask, TaskResult};
 use crate::program::fetch::{Fetch, Footprint, PIECE_BYTES, Rows};
 use crate::program::guesser::{Scouted, scouted, working_set_of};
 use crate::program::run::Run;
 use crate::program::{Program, Step, ViewsAndImages, Work, damaged, decode};
 use crate::row::image::CellPosition;
+use crate::row::{Selection, span_of};
 use crate::{Outcome, Rejection, decode_result, result};
 use cql_schema::{Build, Keyspace, Schema, Table};
 use cql_value::error::Error;
@@ -39,6 +41,7 @@ pub(super) struct Copy {
     /// The token after which this node has begun.
     start: Option<Token>,
     listing: Listing,
+    read_ahead: ReadAhead,
     phase: Phase,
     batch_rows: usize,
     /// The size of the rows of the last batch.
@@ -50,12 +53,17 @@ pub(super) struct Copy {
     piece: Option<(Bytes, CellPosition)>,
 }
 
+fn first_rows(start: &Bytes, limit: usize, selection: Selection) -> Fetch {
+    Fetch::Rows(Rows { start: start.clone(), end: None, backwards: false, limit: limit as u32 }).only(selection)
+}
+
 impl Copy {
     pub(super) fn after(build: &Build) -> Self {
         let (start, rows) = if let Build::Copying { through, rows } = *build { (through, rows) } else { (None, 0) };
         Self {
             start,
             listing: Listing::default(),
+            read_ahead: ReadAhead::default(),
             phase: Phase::Idle,
             batch_rows: FIRST_ROWS.get(),
             batch_bytes: 0,
@@ -83,7 +91,13 @@ impl Copy {
         through.max(self.start)
     }
 
-    pub(super) fn next(&mut self, schema: &Schema, keyspace: &Keyspace, view: &Table) -> Result<Progress, Error> {
+    pub(super) fn next(
+        &mut self,
+        schema: &Schema,
+        keyspace: &Keyspace,
+        view: &Table,
+        is_bulk: bool,
+    ) -> Result<Progress, Error> {
         let base = view.view().and_then(|view| keyspace.tables.get(view.base));
         let base = base.ok_or_else(|| Error::server("its base table does not exist"))?;
         invariant!(self.batch_rows > 0, "every batch makes progress");
@@ -91,6 +105,9 @@ impl Copy {
         self.may_split = view.view().is_some_and(|view| !view.is_unique());
         let mut views_and_images = ViewsAndImages::of(schema, [(keyspace, base)].into_iter())?;
         views_and_images.keep_view(view.id);
+        let empty = Program { is_bulk, ..Program::default() };
+        // A partition with clustering columns is known to end only if it has fewer rows than the limit.
+        let least = if base.clustering().is_empty() { 1 } else { 4 };
         let task = match &self.phase {
             Phase::Failed(why) => return Ok(Progress::Reached(Build::Failed(why.clone()))),
             Phase::Scouted(scouted) => {
@@ -113,43 +130,46 @@ impl Copy {
                     // Replicas demand this of any write that has a key of a captured table.
                     is_captured: schema.captures(base),
                 };
-                let program = Program { work, ..Program::default() };
+                let program = Program { work, ..empty };
                 let mut run = Run::new(&program.work, None, working_set);
                 // The write skips the rows whose keys it lacks, so it must not follow a guess that has stopped halfway.
                 if let Err(failure) = run.step(&program.work.steps[0], false) {
                     self.phase = Phase::Idle;
                     self.on_rejected(failure.into_error(SizeLimits::LARGE));
-                    return self.next(schema, keyspace, view);
+                    return self.next(schema, keyspace, view, is_bulk);
                 }
                 BuildTask::Transact(program.bind(&run.working_set.into_footprint(), false))
             }
             _ if self.listing.is_complete() => return Ok(Progress::Reached(Build::Done)),
             _ if self.listing.pending.is_empty() => {
-                let range = Range { group: keyspace.group_of(base), start: self.start, end: Token(i64::MAX) };
-                self.listing.task(range, base.id)
+                let group = keyspace.group_of(base);
+                let followed = views_and_images.of_table(base.id).ok_or_else(damaged)?;
+                let first = first_rows(&span_of(&[], None).start, least, followed.filling());
+                let any = Footprint::from([(Key::new(group, base.id, &[0]), [first.clone()].into())]);
+                let whole = Range { group, start: self.start, end: Token(i64::MAX) };
+                let range = self.read_ahead.next_range(whole, base.id, first);
+                self.listing.task(range, base.id, is_bulk.then(|| empty.scout(&any).body))
             }
             _ => {
-                // A partition with clustering columns is known to end only if it has fewer rows than the limit.
-                let least = if base.clustering().is_empty() { 1 } else { 4 };
                 let count = self.batch_rows.div_ceil(least).min(self.listing.pending.len());
-                let limit = (self.batch_rows / count) as u32;
+                // The rows that were read ahead serve a batch of few partitions too, unless those are known to be wide.
+                let is_fresh = self.read_ahead.has(&self.listing.pending[0].0) && self.batch_rows >= least;
+                let limit = if is_fresh { least } else { self.batch_rows / count };
                 let followed = views_and_images.of_table(base.id).ok_or_else(damaged)?;
                 let selection = match self.piece {
                     Some(_) => followed.deciding_for_views(),
                     None => followed.filling(),
                 };
-                let fetch = |start: &Bytes| {
-                    Fetch::Rows(Rows { start: start.clone(), end: None, backwards: false, limit })
-                        .only(selection.clone())
-                };
-                let footprint = self
-                    .listing
-                    .pending
-                    .iter()
-                    .take(count)
-                    .map(|(key, start)| (key.clone(), [fetch(start)].into()))
+                let partitions = self.listing.pending.iter().take(count);
+                let footprint = partitions
+                    .map(|(key, start)| (key.clone(), [first_rows(start, limit, selection.clone())].into()))
                     .collect();
-                let read = Program::default().scout(&footprint);
+                if let Some(scouted) = self.read_ahead.take(&footprint) {
+                    self.batch_bytes = scouted.iter().map(|(.., data)| data.len()).sum();
+                    self.phase = Phase::Scouted(scouted);
+                    return self.next(schema, keyspace, view, is_bulk);
+                }
+                let read = empty.scout(&footprint);
                 self.phase = Phase::Scouting(footprint);
                 BuildTask::Transact(read)
             }
@@ -171,7 +191,7 @@ impl Copy {
     /// Returns the bytes that the task has copied, or `None` if it has failed.
     pub(super) fn on_result(&mut self, result: TaskResult) -> Option<usize> {
         match (std::mem::replace(&mut self.phase, Phase::Idle), result) {
-            (_, TaskResult::Listed(listed)) => self.listing.on_listed(listed),
+            (_, TaskResult::Listed(read)) => self.listing.on_listed(self.read_ahead.on_read(read)?),
             (Phase::Scouting(footprint), TaskResult::Executed(result)) => {
                 self.batch_bytes = result.bytes.len();
                 match scouted(footprint, &result) {

@@ -3,7 +3,7 @@
 use super::BuildTask;
 use crate::row::span_of;
 use protocol::message::{KeysListed, ListKeys};
-use protocol::{Bytes, Key, Range, TableId};
+use protocol::{Blob, Bytes, Key, Range, TableId};
 use std::collections::VecDeque;
 
 /// A replica passes over all its keys in memory for each listing, so few large ones cost less.
@@ -23,8 +23,9 @@ impl Listing {
     }
 
     /// The task that lists the next partitions.
-    pub(super) fn task(&self, range: Range, table: TableId) -> BuildTask {
-        BuildTask::List(ListKeys { range, table, after: self.listed_through.clone(), most: LISTED_KEYS, index: None })
+    pub(super) fn task(&self, range: Range, table: TableId, body: Option<Blob>) -> BuildTask {
+        let list = ListKeys { range, table, after: self.listed_through.clone(), most: LISTED_KEYS, index: None };
+        BuildTask::List(list, body)
     }
 
     pub(super) fn on_listed(&mut self, listed: KeysListed) {

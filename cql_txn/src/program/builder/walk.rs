@@ -229,7 +229,7 @@ impl Walk {
                     return self.try_next(subject);
                 }
             };
-            return Ok(self.ask(self.listing.task(range, table.id), Awaited::Keys));
+            return Ok(self.ask(self.listing.task(range, table.id, None), Awaited::Keys));
         }
         let work = Work {
             views_and_images: bound.views_and_images.clone(),
@@ -291,7 +291,7 @@ impl Walk {
     /// Returns `None` if it has failed.
     pub(super) fn on_result(&mut self, result: TaskResult) -> Option<(usize, Micros)> {
         match (self.awaited.take()?, result) {
-            (Awaited::Keys, TaskResult::Listed(listed)) => self.listing.on_listed(listed),
+            (Awaited::Keys, TaskResult::Listed(listed)) => self.listing.on_listed(listed.into()),
             (Awaited::Cursor(read), TaskResult::Executed(result)) => {
                 self.move_to(Cursor::decode(read.value_in(&result).ok()?).ok()?);
             }

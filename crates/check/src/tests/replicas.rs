@@ -125,7 +125,7 @@ impl Replicas {
         let mut builder = Builder::new(u64::MAX);
         while let Some(task) = builder.poll(Micros(0), &self.schema, &|_, _, _| true) {
             let result = match task {
-                BuildTask::List(list) => TaskResult::Listed(KeysListed::of(self.truth.keys(), &list)),
+                BuildTask::List(list, _) => TaskResult::Listed(KeysListed::of(self.truth.keys(), &list).into()),
                 BuildTask::Transact(bound) => TaskResult::Executed(self.transact(&bound)),
             };
             builder.on_result(Micros(0), result);

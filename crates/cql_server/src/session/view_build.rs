@@ -7,7 +7,6 @@
 use super::Attempt;
 use crate::backend::NewTxn;
 use crate::error::Error;
-use crate::guessing::safe_to_retry;
 use crate::limits::reservation::result_of;
 use crate::local_reply::LocalReply;
 use crate::reply::Reply;
@@ -107,10 +106,14 @@ impl Attempt<'_> {
     /// Present if `ddl` may start a build or a fence.
     pub(super) fn follower_change(&self, ddl: &Ddl, schema: &Schema) -> Result<Option<Box<FollowerChange>>, Error> {
         let Some((keyspace, base)) = ddl.awaited_base(schema) else { return Ok(None) };
-        if ddl.pauses_writes(schema) && !self.server.backend().peers().can_fence(keyspace.group_of(base)) {
-            return Err(safe_to_retry(
-                "too many replicas are down to drop a view or unique index without blocking writes",
-            ));
+        if ddl.pauses_writes(schema)
+            && let Some((required, alive)) = self.server.backend().peers().fence_shortfall(keyspace.group_of(base))
+        {
+            let message = format!(
+                "too many replicas are down to drop a view or unique index without blocking writes: {required} are \
+                 needed, and {alive} are up; nothing was written, and the statement is safe to retry"
+            );
+            return Err(Error::Unavailable { message, required: required as i32, alive: alive as i32 });
         }
         Ok(Some(Box::new(FollowerChange {
             server: Rc::clone(&self.server),

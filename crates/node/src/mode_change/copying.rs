@@ -4,7 +4,6 @@ use super::ModeChanges;
 use cql_server::{Answer, NewTxn};
 use cql_txn::Schema;
 use cql_txn::mode_change::ModeChange;
-use protocol::message::KeysListed;
 use protocol::{Micros, TableId};
 use quorum::mode_change::{Copier, Task, TaskResult, View};
 use std::cell::RefCell;
@@ -141,10 +140,7 @@ async fn perform(service: &ModeChanges, task: Task) -> TaskResult {
             let (sender, receiver) = oneshot::channel();
             service.worker.list_keys(list, None, Box::new(move |listed| drop(sender.send(listed))));
             match receiver.await {
-                Ok(Ok(read)) => {
-                    let keys = read.parts.into_iter().map(|part| part.last).collect();
-                    TaskResult::Listed(KeysListed { keys, is_all: read.through.is_none() })
-                }
+                Ok(Ok(read)) => TaskResult::Listed(read.into()),
                 Ok(Err((_, text))) => TaskResult::Failed(text),
                 Err(_) => TaskResult::Unknown,
             }

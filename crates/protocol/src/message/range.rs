@@ -163,6 +163,13 @@ impl From<KeysListed> for RangeRead {
     }
 }
 
+impl From<RangeRead> for KeysListed {
+    /// For a read that has left every partition unread.
+    fn from(read: RangeRead) -> Self {
+        Self { keys: read.parts.into_iter().map(|part| part.last).collect(), is_all: read.through.is_none() }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

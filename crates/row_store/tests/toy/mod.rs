@@ -122,6 +122,10 @@ impl Semantics for Toy {
         out
     }
 
+    fn is_bulk(&self, body: &Blob) -> bool {
+        body.kind == 2
+    }
+
     fn range_reader<'a>(&'a self, body: &'a Blob, at: Timestamp) -> Option<Box<dyn RangeReader + 'a>> {
         Some(Box::new(Concatenating(body, at, Vec::new())))
     }

@@ -226,9 +226,9 @@ impl World<'_> {
         self.give_coordinator(node, CoordinatorInput::List { request, list, body: None, names_deps: false });
     }
 
-    pub(super) fn list_for_builder(&mut self, node: NodeId, ticket: u64, list: ListKeys) {
+    pub(super) fn list_for_builder(&mut self, node: NodeId, ticket: u64, list: ListKeys, body: Option<Blob>) {
         let request = self.request_for(Purpose::Build(ticket));
-        self.give_coordinator(node, CoordinatorInput::List { request, list, body: None, names_deps: false });
+        self.give_coordinator(node, CoordinatorInput::List { request, list, body, names_deps: false });
     }
 
     pub(super) fn on_change_listed(&mut self, request: RequestId, listed: Result<RangeRead, NotApplied>) {

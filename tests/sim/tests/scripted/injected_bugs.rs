@@ -8,7 +8,7 @@ use sim::Mutant;
 use std::panic::catch_unwind;
 
 /// Each scenario with a bug that it must detect.
-pub(crate) const CAUGHT: [(fn(), Mutant); 83] = [
+pub(crate) const CAUGHT: [(fn(), Mutant); 85] = [
     (attempt_is_refused_although_no_voter_knows_both_other_writes, Mutant::OvertakenAttemptVotedFast),
     (attempt_is_refused_although_no_voter_knows_both_other_writes, Mutant::DoubtedAttemptExecutesLater),
     (late_vote_does_not_move_an_attempt_behind_the_write_of_another_client, Mutant::DoubtedAttemptExecutesLater),
@@ -52,6 +52,8 @@ pub(crate) const CAUGHT: [(fn(), Mutant); 83] = [
     (deferred_member_runs_again_and_the_others_do_not, Mutant::BundleRetriedWhole),
     (range_read_leaves_a_partition_that_its_reader_has_missed, Mutant::RangeReadIgnoresDeps),
     (range_read_ends_where_the_named_writes_end, Mutant::RangeReadPassesDeps),
+    (index_query_takes_one_round_if_the_replicas_list_the_same_keys, Mutant::ListingNamesNoWrites),
+    (index_query_takes_one_round_if_the_replicas_list_the_same_keys, Mutant::ListingsNotCompared),
     (ephemeral_read_sees_a_write_that_is_collected_meanwhile, Mutant::EarlyReadMissesCollected),
     (ephemeral_read_moves_to_the_second_of_a_write_that_it_sees, Mutant::OvertakenReadKeepsTime),
     (range_read_leaves_a_partition_with_a_write_of_a_later_second, Mutant::OvertakenReadKeepsTime),

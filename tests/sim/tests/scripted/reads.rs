@@ -111,7 +111,7 @@ pub(crate) fn range_read_ends_where_the_named_writes_end() {
 }
 
 #[test]
-fn index_query_takes_one_round_if_the_replicas_list_the_same_keys() {
+pub(crate) fn index_query_takes_one_round_if_the_replicas_list_the_same_keys() {
     // Node 3 misses a write to a key that it has, and then to one that it lacks.
     for (missed, read, further_rounds) in [(0b0001, 2, false), (0b1000, 3, true)] {
         let mut script = with_a_lagging_reader(missed);

@@ -5,8 +5,8 @@ use super::{ProgramEvent, Waiter};
 use crate::checker::Rng;
 use crate::cql::programs::{Attempt, Purpose};
 use cql_txn::program::{Awaited, BuildTask, Builder, JobRights, TaskResult};
-use protocol::message::{KeysListed, RangeRead};
-use protocol::{ClientOutcome, Mutant, NoHooks, NodeId, NodeSet, NotApplied};
+use protocol::message::RangeRead;
+use protocol::{ClientOutcome, ClusterVersion, Mutant, NoHooks, NodeId, NodeSet, NotApplied};
 use std::collections::BTreeMap;
 
 const POLL_TICKS: u64 = 40;
@@ -90,6 +90,9 @@ impl World<'_> {
                 )
         };
         process.builder.set_rank(rank);
+        // A node learns of a new cluster version later than others, so both kinds of copy can meet.
+        let is_behind = builders.rival == Some(node);
+        process.builder.set_cluster_version(if is_behind { ClusterVersion::FLOOR } else { ClusterVersion::LATEST });
         process.builder.set_job_rights(JobRights::Unchecked);
         let task = process.builder.poll(now.mono, &host.published, &is_enforced)?;
         builders.last_ticket += 1;
@@ -109,8 +112,8 @@ impl World<'_> {
         self.counters.add("programs: two builders at once", (busy > 1).into());
         self.counters.add("programs: build during a move", self.newest_cluster().metadata.moving.is_some().into());
         match task {
-            BuildTask::List(list) => {
-                self.list_for_builder(node, ticket, list);
+            BuildTask::List(list, body) => {
+                self.list_for_builder(node, ticket, list, body);
                 self.programs_after(2 * self.options.deadline, ProgramEvent::TaskLost(ticket));
             }
             BuildTask::Transact(bound) => {
@@ -121,11 +124,9 @@ impl World<'_> {
     }
 
     pub(in crate::world) fn on_listed_for_builder(&mut self, ticket: u64, listed: Result<RangeRead, NotApplied>) {
-        let result = listed.map_or(TaskResult::Failed, |read| {
-            let keys = read.parts.into_iter().map(|part| part.last).collect();
-            TaskResult::Listed(KeysListed { keys, is_all: read.through.is_none() })
-        });
-        self.end_build_task(ticket, result);
+        let has_rows = listed.iter().flat_map(|read| &read.parts).any(|part| part.data.is_some());
+        self.counters.add("programs: build scouts by a range read", has_rows.into());
+        self.end_build_task(ticket, listed.map_or(TaskResult::Failed, TaskResult::Listed));
     }
 
     pub(super) fn on_build_transacted(&mut self, ticket: u64, outcome: ClientOutcome) {

@@ -314,7 +314,7 @@ fn a_copy_that_times_out_holds_up_no_fence_and_yields_to_other_jobs() {
         crate::reshape::altered(&scene.world.hosts[0].published, &format!("DROP MATERIALIZED VIEW lists.{VIEW}"));
     let at = protocol::Micros::from_secs;
     let tasks = Builder::pair(u64::MAX).map(|mut builder| builder.poll(at(0), &schema, &|_, _, _| true));
-    assert!(matches!(tasks, [Some(BuildTask::List(_)), Some(BuildTask::Transact(_))]), "{tasks:?}");
+    assert!(matches!(tasks, [Some(BuildTask::List(..)), Some(BuildTask::Transact(_))]), "{tasks:?}");
 
     let lacks_drops = |_, _: &[_], awaited| matches!(awaited, cql_txn::program::Awaited::Generations(_));
     let mut builder = Builder::new(u64::MAX);

@@ -4,7 +4,7 @@
 use super::views::Driven;
 use super::{TableEvent, World};
 use cql_txn::program::Program;
-use protocol::message::{KeysListed, ListKeys, RangeRead};
+use protocol::message::{ListKeys, RangeRead};
 use protocol::{Blob, ClientOutcome, Key, NodeId, NotApplied, TxnKind};
 use quorum::conditions::{self, Verdict};
 use quorum::mode_change::TaskResult;
@@ -146,10 +146,7 @@ impl World<'_> {
         };
         match self.take_waiter(ticket) {
             Some((_, Waiter::Statement(id, _))) => self.on_accord_listing(id, read),
-            Some((node, _)) => {
-                let keys = read.parts.into_iter().map(|part| part.last).collect();
-                self.on_task_result(node, TaskResult::Listed(KeysListed { keys, is_all: read.through.is_none() }));
-            }
+            Some((node, _)) => self.on_task_result(node, TaskResult::Listed(read.into())),
             None => {}
         }
     }
