@@ -201,24 +201,37 @@ impl<'a> DiskReader<'a> {
         let mut cut: Option<Bytes> = None;
         // The entries and bytes read since `visit` returned false.
         let mut ahead: Option<(usize, usize)> = None;
-        for entry in self.layers.scan(&span, backwards) {
-            let (name, value) = entry?;
+        let fill_budget = &mut self.fill_budget;
+        // Returns whether the scan goes on.
+        let mut take = |name: Bytes, value: Bytes| {
             let is_kept = !is_void(&name, &value);
             if let Some((count, bytes)) = &mut ahead {
                 *count += 1;
                 *bytes += value.len();
                 if *count > AHEAD_ENTRIES.get() || *bytes > AHEAD_BYTES {
                     cut.get_or_insert(name);
-                    break;
+                    return false;
                 }
             } else if is_kept && !visit(&name, &value) {
                 ahead = Some((0, 0));
             }
             match cut {
-                None if is_kept && self.fill_budget.take(&name, &value) => entries.push((name, value)),
+                None if is_kept && fill_budget.take(&name, &value) => entries.push((name, value)),
                 None if is_kept => cut = Some(name),
                 _ => {}
             }
+            // Otherwise the cache would get none of the entries ahead.
+            cut.is_none() || ahead.is_none()
+        };
+        if backwards {
+            for entry in self.layers.scan(&span, true) {
+                let (name, value) = entry?;
+                if !take(name, value) {
+                    break;
+                }
+            }
+        } else {
+            self.layers.visit(&span, &mut |name, value| take(Bytes::copy_of(name), Bytes::copy_of(value)))?;
         }
         let known = match cut {
             None => span,
