@@ -22,11 +22,11 @@ use cql_schema::{Schema, Storage, decode_exactly};
 use cql_value::error::{At, Error};
 use dry_run::Times;
 use index::Index;
-use protocol::{Blob, Bytes, TableId};
+use protocol::{Blob, Bytes, ClusterVersion, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The message of a conflict. Clients recognize it by the words before the colon.
+/// The start of the message of a conflict. Clients recognize it by the words before the colon.
 pub const CONFLICT: &str = "transaction conflict: another transaction has changed what this one has read; nothing was \
                             written, so run it again from START TRANSACTION";
 /// The most bytes of a state. Every request and response carries it.
@@ -152,6 +152,7 @@ impl Recorded {
         }
         let [Step::Statement(statement)] = &mut program.work.steps[..] else { unreachable!("a statement is one step") };
         statement.digest = self.digest;
+        statement.names_conflict = self.digest.is_some() && version >= ClusterVersion::V7;
         let plan = statement.decode().ok_or_else(damaged)?;
         if plan.steps.writes.iter().any(|write| write.shown.is_some()) {
             return refuse("orders its own writes; remove USING TIMESTAMP");

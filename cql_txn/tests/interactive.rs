@@ -108,6 +108,19 @@ fn statements_see_the_earlier_writes_and_others_see_them_after_commit() {
 }
 
 #[test]
+fn a_conflict_does_not_name_the_table_of_a_unique_index() {
+    let mut world = world();
+    world.build("CREATE UNIQUE INDEX ON t (v)");
+    world.ok("UPDATE t SET v = 777 WHERE p = 1 AND c = 99");
+    let mut client = Client::start();
+    client.send(&mut world, "SELECT c FROM t WHERE v = 777").unwrap();
+    client.send(&mut world, "INSERT INTO t (p, c) VALUES (2, 2)").unwrap();
+    world.ok("DELETE FROM t WHERE p = 1 AND c = 99");
+    let message = client.send(&mut world, "COMMIT").unwrap_err().message;
+    assert_eq!(message, format!("{CONFLICT} (the changed result is from bank.t)"));
+}
+
+#[test]
 fn only_a_change_of_a_result_is_a_conflict() {
     for (other, conflicts) in [
         ("UPDATE t SET v = 0 WHERE p = 1 AND c = 99", true),
@@ -123,7 +136,7 @@ fn only_a_change_of_a_result_is_a_conflict() {
         world.ok(other);
         assert_eq!(
             client.send(&mut world, "COMMIT").err().map(|error| error.message),
-            conflicts.then(|| CONFLICT.to_owned()),
+            conflicts.then(|| format!("{CONFLICT} (the changed result is from bank.t where p = 1)")),
             "{other}"
         );
         assert_eq!(world.guesses, (0, 0));

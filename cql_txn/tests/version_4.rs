@@ -75,7 +75,9 @@ fn a_released_interactive_state_commits_while_its_read_holds() {
     // It has read v = 20. It then sets v, leaves g unset, and gives name a null and at the time of its statement.
     assert_eq!(commit(&mut world, &transaction), Outcome::Void);
     assert_eq!(world.rows_of("SELECT v, name, at FROM by_g WHERE g = 7"), [["21", "null", "1700000000000"]]);
-    assert!(matches!(commit(&mut world, &transaction), Outcome::Rejected(error) if error.message == CONFLICT));
+    assert!(
+        matches!(commit(&mut world, &transaction), Outcome::Rejected(error) if error.message.starts_with(CONFLICT))
+    );
 }
 
 /// No pinned transaction has this variant.

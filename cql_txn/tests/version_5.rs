@@ -26,7 +26,9 @@ fn a_released_interactive_state_commits_while_its_read_holds() {
     // It has read b = 9, and then adds 1 to it.
     assert_eq!(commit(&mut world, &transaction), Outcome::Void);
     assert_eq!(world.rows_of("SELECT c FROM by_ab WHERE a = 1 AND b = 10"), [["1"]]);
-    assert!(matches!(commit(&mut world, &transaction), Outcome::Rejected(error) if error.message == CONFLICT));
+    assert!(
+        matches!(commit(&mut world, &transaction), Outcome::Rejected(error) if error.message.starts_with(CONFLICT))
+    );
 }
 
 /// The transactions that write such a key are too large for the golden file.

@@ -28,5 +28,7 @@ fn a_released_state_with_one_near_read_commits_while_that_holds() {
     let transaction = Transaction::decode(&hex::decode(digits).unwrap()).unwrap();
     assert_eq!(commit(&mut world, &transaction), Outcome::Void);
     world.ok("UPDATE t SET v = 7 WHERE p = 1");
-    assert!(matches!(commit(&mut world, &transaction), Outcome::Rejected(error) if error.message == CONFLICT));
+    assert!(
+        matches!(commit(&mut world, &transaction), Outcome::Rejected(error) if error.message.starts_with(CONFLICT))
+    );
 }

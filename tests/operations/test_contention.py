@@ -85,7 +85,17 @@ class ContentionTest(OperationsTest):
         absent.execute(COUNT)
         self.succeed("increment", 3, 1)
         absent.execute("UPDATE counters SET n = 0 WHERE p = 0")
-        self.assertRaisesRegex(InvalidRequest, "transaction conflict:", absent.commit)
+        self.assertRaisesRegex(InvalidRequest, r"transaction conflict:.* from k.counters where p = 0\)", absent.commit)
+        hosts = self.clients.session.cluster.metadata.all_hosts()
+
+        def of_all_nodes(text: str) -> list[tuple[object, ...]]:
+            return [tuple(row) for host in hosts for row in self.clients.session.execute(text, host=host)]
+
+        commit = f"COMMIT after {COUNT.replace('0', '?')}; UPDATE counters SET n = ? WHERE p = ?;"
+        self.assertIn((commit, "Conflict"), of_all_nodes("SELECT statement, last_error FROM accord.statements"))
+        conflicts = of_all_nodes("SELECT value FROM accord.metrics WHERE name = 'accordd_interactive_conflicts_total'")
+        self.assertNotEqual(set(conflicts), {(0,)})
+        self.assertEqual(len(conflicts), len(hosts))
 
 
 class LongTurnTest(OperationsTest):

@@ -49,7 +49,7 @@ pub use redaction::QUOTED_DUPLICATES;
 pub use replication::{Electorate, Layout, Replication};
 pub use retention::{RETENTION_PERIOD, Removal, Retained, Retention};
 pub use unique::UniqueIndex;
-pub use view::{Build, View, ViewKind};
+pub use view::{Build, View, ViewKind, is_index_table_name};
 
 use cql_value::error::Error;
 

@@ -123,6 +123,11 @@ impl Build {
     }
 }
 
+/// Whether the table `keyspace.name` holds a unique index.
+pub fn is_index_table_name(qualified: &str) -> bool {
+    qualified.strip_suffix(INDEX_SUFFIX).is_some_and(|index| index.contains('.'))
+}
+
 pub(crate) fn index_table_name(index: &str) -> String {
     format!("{index}{INDEX_SUFFIX}")
 }

@@ -139,7 +139,9 @@ impl TraceDetails {
         match error {
             None => "answered".to_owned(),
             // Other roles may read a trace, and the message ends with bound values.
-            Some(Error::Invalid(message)) if Rejection::of_invalid(message) == Some(Rejection::Duplicate) => {
+            Some(Error::Invalid(message))
+                if matches!(Rejection::of_invalid(message), Some(Rejection::Duplicate | Rejection::Conflict)) =>
+            {
                 format!("refused: {}", message.split(':').next().unwrap_or_default())
             }
             Some(error) => format!("refused: {error}"),

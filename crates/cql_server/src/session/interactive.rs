@@ -11,6 +11,7 @@ use crate::request::Parameters;
 use crate::security::Concealment;
 use crate::server::Server;
 use crate::statement::{Dialect, Plan, Statement, Target};
+use crate::statistics::Label;
 use access::User;
 use cql_txn::ast::Control;
 use cql_txn::interactive::{Context, Transaction, Trial, needs_of_dry_run, needs_of_turn};
@@ -338,13 +339,20 @@ impl Request {
     /// Compiles the statements of `transaction`, checks their permissions, and passes them to `bind`.
     async fn bind<T: Send + 'static>(
         &self,
-        reply: &Reply,
+        reply: &mut Reply,
         transaction: Transaction,
         bind: impl Fn(&Transaction, Context<'_>) -> Result<T, cql_txn::Error> + Send + 'static,
     ) -> Result<(Transaction, T), Error> {
         let statements = self.compile(reply, &transaction).await?;
         if let Some(user) = &self.user {
             statements.iter().flat_map(|statement| statement.needs()).try_for_each(|need| user.rights().check(need))?;
+        }
+        if matches!(self.purpose, Purpose::Commit(_))
+            && self.server.config().statistics.is_enabled
+            && !statements.is_empty()
+        {
+            let labels = statements.iter().filter_map(|statement| statement.label());
+            reply.label = Some(Arc::new(Label::of_commit(labels.map(|label| &**label))));
         }
         let own = statements.iter().find(|other| other.is_of(self.statement.text(), self.statement.keyspace()));
         if own.is_some_and(|own| own.result_metadata_id() != self.statement.result_metadata_id()) {

@@ -26,7 +26,12 @@ impl Attempt<'_> {
     ) -> Result<(), Halt> {
         let result = self.run(statement, schema, parameters, reply_options).map_err(|halt| self.doubting_schema(halt));
         if let Err(Halt::Failed(error)) = &result {
-            self.meter.record((&self.server, &self.outbox), statement, (&TraceDetails::default(), None), Some(error));
+            self.meter.record(
+                (&self.server, &self.outbox),
+                (statement, None),
+                (&TraceDetails::default(), None),
+                Some(error),
+            );
         }
         result
     }

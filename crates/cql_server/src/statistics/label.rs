@@ -2,6 +2,7 @@
 
 use crate::wire::truncate;
 use crate::wire_type::digest;
+use std::collections::BTreeSet;
 
 /// A longer text is cut off. The id still covers all of it.
 const TEXT_MAX_BYTES: usize = 2 << 10;
@@ -23,8 +24,28 @@ impl Label {
         NORMALIZED.set(NORMALIZED.get() + 1);
         let normalized = cql_txn::normalize(text);
         let id = digest("normalized statement", &[keyspace.unwrap_or_default().as_bytes(), normalized.key.as_bytes()]);
-        let text = match truncate(&normalized.text, TEXT_MAX_BYTES) {
-            start if start.len() < normalized.text.len() => format!("{start}…"),
+        Self::new(id, &normalized.text, keyspace)
+    }
+
+    /// The COMMIT of an interactive transaction that has run these statements, in any order and number.
+    pub(crate) fn of_commit<'l>(statements: impl Iterator<Item = &'l Self>) -> Self {
+        let mut statements = Vec::from_iter(statements);
+        let mut ids = BTreeSet::new();
+        statements.retain(|statement| ids.insert(statement.id));
+        let ids = Vec::from_iter(ids.into_iter().flat_map(u64::to_be_bytes));
+        let mut text = "COMMIT after".to_owned();
+        for statement in &statements {
+            if text.len() <= TEXT_MAX_BYTES {
+                text += &format!(" {};", statement.text.trim_end_matches(';'));
+            }
+        }
+        let keyspace = statements.iter().find_map(|statement| statement.keyspace.as_deref());
+        Self::new(digest("statements of a transaction", &[&ids]), &text, keyspace)
+    }
+
+    fn new(id: [u8; 16], text: &str, keyspace: Option<&str>) -> Self {
+        let text = match truncate(text, TEXT_MAX_BYTES) {
+            start if start.len() < text.len() => format!("{start}…"),
             // The buffer may have held a long list.
             whole => whole.to_owned(),
         };

@@ -1,15 +1,16 @@
 //! Measures one call while it runs, and records it when it is answered.
 
-use super::{Call, SlowStatement};
+use super::{Call, Label, SlowStatement};
 use crate::backend::{Form, QuorumOptions};
 use crate::error::Error;
 use crate::outbox::Outbox;
 use crate::server::Server;
 use crate::statement::{Plan, Statement};
 use crate::traces::TraceDetails;
-use cql_txn::Storage;
+use cql_txn::{Rejection, Storage};
 use protocol::Waits;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// What is known of a call so far.
@@ -46,19 +47,22 @@ impl Meter {
         self.began = self.began.and(Some(began));
     }
 
-    /// Records the call of `statement` by the client of `outbox`.
+    /// Records the call of `statement` by the client of `outbox`. It counts under its own label, unless it has a `label`.
     pub(crate) fn record(
         &self,
         (server, outbox): (&Server, &Outbox),
-        statement: &Statement,
+        (statement, label): (&Statement, Option<&Arc<Label>>),
         (details, quorum): (&TraceDetails, Option<QuorumOptions>),
         error: Option<&Error>,
     ) {
         let statistics = server.group().statistics();
         let own = &statistics.shards[server.member()];
         own.count_answer(error.is_some());
+        if error.is_some_and(is_conflict) {
+            own.conflicts.fetch_add(1, Relaxed);
+        }
         let Some(began) = self.began else { return };
-        let Some(label) = statement.label() else { return };
+        let Some(label) = label.or_else(|| statement.label()) else { return };
         let now = Instant::now();
         let duration = now - began;
         let call = Call {
@@ -108,9 +112,14 @@ impl Meter {
     }
 }
 
-/// The name by which drivers know the error's code.
+fn is_conflict(error: &Error) -> bool {
+    matches!(error, Error::Invalid(message) if Rejection::of_invalid(message) == Some(Rejection::Conflict))
+}
+
+/// The name by which drivers know the error's code, except for a conflict.
 fn name_of(error: &Error) -> &'static str {
     match error.code() {
+        _ if is_conflict(error) => "Conflict",
         0x000a => "ProtocolError",
         0x0100 => "BadCredentials",
         0x1000 => "Unavailable",

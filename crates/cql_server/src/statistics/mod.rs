@@ -76,9 +76,10 @@ pub struct Statistics {
 #[derive(Default)]
 struct Padded {
     shard: Mutex<Shard>,
-    /// These two count even if the statistics are off.
+    /// These count even if the statistics are off.
     succeeded: AtomicU64,
     failed: AtomicU64,
+    conflicts: AtomicU64,
 }
 
 /// The requests that the port has answered since its start.
@@ -152,6 +153,11 @@ impl Statistics {
         let succeeded = self.shards.iter().map(|shard| shard.succeeded.load(Relaxed)).sum();
         let failed = self.shards.iter().map(|shard| shard.failed.load(Relaxed)).sum();
         Answers { succeeded, failed }
+    }
+
+    /// The requests of interactive transactions that have met a conflict since the start.
+    pub fn conflict_count(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.conflicts.load(Relaxed)).sum()
     }
 
     /// The entries that were evicted since the start.

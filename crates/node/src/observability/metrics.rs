@@ -41,6 +41,8 @@ pub(super) fn samples(snapshot: &Snapshot) -> List {
         statistics.evicted_count(),
         "Entries evicted from the statement statistics",
     );
+    let help = "Interactive transactions that have failed with a conflict";
+    list.counter("accordd_interactive_conflicts_total", statistics.conflict_count(), help);
     let changing = snapshot.sources.schema.current().mode_changes().count() as u64;
     list.gauge("accordd_mode_changes", changing, "Tables that are changing from 'off' to 'full'");
     let building = snapshot.sources.schema.current().views().filter(|(_, table, _)| table.build().is_active()).count();
