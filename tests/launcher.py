@@ -28,7 +28,7 @@ LOGINS = '[auth]\nenabled = true\nhash_cost = 4\nsuperuser_password_file = "pass
 def with_long_quorum_timeout(settings: str) -> str:
     """Adds `[quorum] timeout` to `settings`, unless they have it.
 
-    A replica creates its store during its first request, which can outlast the default timeout on busy cores.
+    A replica creates its store with the first table, and on busy cores the next request can outlast the default.
     """
     # The settings are not parsed, because a test may give invalid ones on purpose.
     before, _, after = settings.partition("[quorum]")

@@ -97,6 +97,12 @@ fn java_package_knows_its_outcomes() {
 }
 
 #[test]
+#[ignore = "needs tests/drivers/install node"]
+fn node_driver_reaches_its_region() {
+    run("test_outcomes.py", &["node"]);
+}
+
+#[test]
 #[ignore = "needs tests/drivers/install go"]
 fn gocql_package_knows_its_outcomes() {
     run("test_outcomes.py", &["go"]);

@@ -3,6 +3,7 @@
 import json
 import subprocess
 import time
+import tomllib
 
 from .support import HOST, TIMEOUT_S, OperationsTest, get, wait_until
 
@@ -24,7 +25,8 @@ class RegionsTest(OperationsTest):
         return process
 
     def shell(self, node: int, text: str) -> tuple[str, ...]:
-        return ("cql", f"--contact={HOST}:{self.port + node - 1}", "--format=csv", "-e", text)
+        nodes = tomllib.loads(self.box.read("accordd-dev/cluster.toml"))["cluster"]["nodes"]
+        return ("cql", f"--contact={nodes[node - 1]['client_addr']}", "--format=csv", "-e", text)
 
     def cql(self, node: int, text: str) -> list[str]:
         return self.box.run(*self.shell(node, text)).splitlines()[1:]
@@ -69,6 +71,17 @@ class RegionsTest(OperationsTest):
         self.assert_fails(2, "created with --regions east=1,west=1,north=1", "dev", "--regions=west,east,north")
         self.dev()
         self.assertIn("have no delay; to add it, pass --regions east=1,", self.box.read("dev.log"))
+
+    def test_the_other_commands_find_the_addresses_of_each_start(self) -> None:
+        own = [f"127.0.0.{node}:{self.port}" for node in (1, 2, 3)]
+        shared = [f"127.0.0.9:{self.port + index}" for index in range(3)]
+        status = ("status", "--config=accordd-dev/cluster.toml")
+        for options, addresses in [((), own), (("--listen=127.0.0.9",), shared), ((), own)]:
+            process = self.dev(*REGIONS, *options)
+            self.assertIn(f"clients  {', '.join(addresses)}\n", self.box.read("dev.log"))
+            wait_until("status reaches all nodes", lambda: self.box.attempt(*status).returncode == 0)
+            process.terminate()
+            self.assertEqual(process.wait(TIMEOUT_S), 0)
 
     def test_separate_processes_use_the_same_links(self) -> None:
         self.dev(*REGIONS, "--links-only")

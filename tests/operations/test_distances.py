@@ -73,6 +73,7 @@ class DistanceTest(OperationsTest):
         with self.assertRaises(Exception, msg="no moment is that new") as raised:
             read(last, "SELECT p FROM k.t WHERE p = 3 USING SNAPSHOT WITHIN 1ms")
         self.assertNotIsInstance(raised.exception, InvalidRequest | SyntaxException)
+        self.assertIn("a moment that is at most 1ms old (WITHIN)", str(raised.exception))
         self.box.run("dev", "heal")
         wait_until("a write succeeds", lambda: self.writes(first, "DELETE FROM k.t WHERE p = 3"))
         wait_until("the moments advance", lambda: read(last, next(iter(queries)))[0] == [])

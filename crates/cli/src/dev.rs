@@ -1,5 +1,6 @@
 //! `accordd dev`: a persistent cluster in one process, for application development and CI.
 
+mod addresses;
 mod control;
 mod first_start;
 mod hardened;
@@ -9,12 +10,13 @@ mod regions;
 
 use super::keygen::files::{NewFile, write_all};
 use super::{OK, say};
+use addresses::Addresses;
 use node::Error;
 use node::logging::{self, LogFormat};
 use node::{NodeReport, NodeSetup, NodeThread, abort_on_panic};
 use protocol::{NodeId, NodeSet};
 use regions::Regions;
-use settings::{Config, LimitsSection, METRICS_PORT_STEP, read_text};
+use settings::{Config, LimitsSection, METRICS_PORT_STEP};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -48,8 +50,8 @@ pub(crate) struct Args {
     /// Number of nodes, fixed at the first start [default: 1, or 4 with --hardened]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     pub nodes: Option<u16>,
-    /// Client port of the first node; the others follow. Consoles are 1000 above, and peer ports 2000. --regions also
-    /// uses those 3000 above [default: 9042, or as at the last start]
+    /// Client port of the first node; the others follow, or with --regions have it on 127.0.0.2 and so on. Consoles are
+    /// 1000 above, and peer ports 2000. --regions also uses those 3000 above [default: 9042, or as at the last start]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - PEER_PORT_STEP - NODES_MAX)))]
     pub port: Option<u16>,
     /// Run this CQL script, or the .cql files of this directory in the order of their names, at the first start. The
@@ -129,10 +131,6 @@ fn failed(path: &Path) -> impl Fn(std::io::Error) -> Error {
     move |error| Error::Failed(format!("{}: {error}", path.display()))
 }
 
-fn addresses(first_port: u16, index: u16) -> [String; 2] {
-    [PEER_PORT_STEP, 0].map(|step| format!("127.0.0.1:{}", first_port + step + index))
-}
-
 /// Writes the configuration and the keys into an empty directory. `regions` has that of each node, or is empty.
 fn create(args: &Args, regions: &[&str], file: &Path) -> Result<(), Error> {
     if fs::read_dir(&args.dir).map_err(failed(&args.dir))?.next().is_some() {
@@ -142,10 +140,11 @@ fn create(args: &Args, regions: &[&str], file: &Path) -> Result<(), Error> {
     let usual = if args.hardened.hardened { hardened::NODES } else { 1 };
     let count = if regions.is_empty() { args.nodes.unwrap_or(usual) } else { regions.len() as u16 };
     args.hardened.check(count.into(), &args.dir)?;
+    let addresses = Addresses::new(args, args.port);
     let entries = (0..count).map(|index| {
         let region =
             regions.get(usize::from(index)).map(|name| format!(", data_centre = \"{name}\"")).unwrap_or_default();
-        let [peer, client] = addresses(args.port.unwrap_or(DEFAULT_PORT), index);
+        let [peer, client] = addresses.of_node(index);
         format!("  {{ id = {}, peer_addr = \"{peer}\", client_addr = \"{client}\"{region} }},\n", index + 1)
     });
     let text = format!(
@@ -161,7 +160,7 @@ fn create(args: &Args, regions: &[&str], file: &Path) -> Result<(), Error> {
     fs::rename(&staged, file).map_err(failed(file))
 }
 
-/// Reads the configuration, after it has stored a new `--port` in it.
+/// Reads the configuration, after it has stored the addresses of this start in it.
 fn open(args: &Args, file: &Path) -> Result<Config, Error> {
     let config = Config::read(file)?;
     let entries = &config.cluster.nodes;
@@ -172,19 +171,7 @@ fn open(args: &Args, file: &Path) -> Result<Config, Error> {
             entries.len()
         )));
     }
-    let Some(port) = args.port.filter(|port| entries[0].client_address().port() != *port) else { return Ok(config) };
-    let moves = entries.iter().zip(0..NODES_MAX).flat_map(|(entry, index)| {
-        [entry.peer_addr.clone(), entry.client_address()].into_iter().zip(addresses(port, index))
-    });
-    let moves: Vec<(String, String)> = moves.map(|(old, new)| (old.to_string(), new)).collect();
-    // Replacing the quoted strings keeps the comments and the keys that the user has added.
-    let old_text = read_text(file).map_err(failed(file))?;
-    let pieces =
-        old_text.split('"').map(|piece| moves.iter().find(|(old, _)| old == piece).map_or(piece, |(_, new)| new));
-    let staged = file.with_extension("new");
-    fs::write(&staged, Vec::from_iter(pieces).join("\"")).map_err(failed(&staged))?;
-    let moved = Config::read(&staged)?;
-    fs::rename(&staged, file).map_err(failed(file)).map(|()| moved)
+    addresses::store(args, file, config)
 }
 
 /// Leaves out the nodes that `accordd node remove` has removed. Their own directories may be stale or deleted.

@@ -23,7 +23,7 @@ pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// `[timeouts] gc_margin`. Each step of a move or a rebuild waits for it.
 const GC_MARGIN: Duration = Duration::from_millis(500);
 
-/// `[quorum] timeout`. A replica creates its store during its first request, which can outlast the default on busy cores.
+/// `[quorum] timeout`. A request that waits for a new store can outlast the default on busy cores.
 pub(crate) const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// First port of the first block. All blocks are below the ephemeral range, and the metrics ports, at an offset of

@@ -1,6 +1,6 @@
 //! Opens the nodes of `accordd dev` to other hosts.
 //!
-//! The addresses are not stored, because those of a container change with every start.
+//! The advertised addresses are not stored, because those of a container change with every start.
 
 use node::Error;
 use protocol::NodeId;
@@ -44,6 +44,12 @@ impl Args {
                     // The client port shows the same data on the same address, and takes passwords unencrypted too.
                     config.auth.shares_console = config.tls.clients == TlsMode::Off;
                 }
+            } else if let Address::Ip(own) = entry.client_address()
+                && own.ip().is_loopback()
+                && config.metrics.address == MetricsSection::default().address
+            {
+                // Nodes with loopback addresses of their own may share a port.
+                config.metrics.address = own.ip().to_string();
             }
             configs.push((NodeId(entry.id), config));
         }

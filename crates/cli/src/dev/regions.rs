@@ -74,6 +74,11 @@ fn parse_round_trip(text: &str) -> Result<RoundTrip, String> {
 }
 
 impl Args {
+    /// Whether this process runs the nodes of several regions.
+    pub(super) fn are_in_process(&self) -> bool {
+        !self.regions.is_empty() && !self.links_only
+    }
+
     /// The region of each node, in the order of their ids. Empty without regions.
     pub(super) fn of_nodes(&self) -> Result<Vec<&str>, Error> {
         let mut names = Vec::new();
@@ -214,7 +219,8 @@ pub(super) fn write_node_file(file: &Path, node: NodeId, config: &Config) -> Res
     let text = read_text(file).map_err(failed(file))?;
     let mut table: toml::Table = text.parse().map_err(|error| invalid(format!("{error}")))?;
     let listen = config.peer_port.listen.expect("the node is behind a proxy").to_string();
-    let own: [(&str, &str, toml::Value); 3] = [
+    let own: [(&str, &str, toml::Value); 4] = [
+        ("metrics", "address", config.metrics.address.as_str().into()),
         ("node", "id", node.0.into()),
         ("peer_port", "listen", listen.into()),
         ("cluster", "allow_missing_replicas", config.cluster.allow_missing_replicas.unwrap_or(true).into()),

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -18,21 +17,6 @@ import (
 	"accordd"
 	"accordd/interactive"
 )
-
-// gocql tells nodes apart by their IP addresses. This gives each port its own, and connects to the real one.
-type byPort struct{ host string }
-
-func (byPort) Translate(_ net.IP, port int) (net.IP, int) {
-	return net.IPv4(127, 1, byte(port>>8), byte(port)), port
-}
-
-func (b byPort) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	_, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return nil, err
-	}
-	return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(b.host, port))
-}
 
 func must[T any](value T, err error) T {
 	if err != nil {
@@ -60,7 +44,6 @@ func main() {
 	cluster := gocql.NewCluster(os.Args[1])
 	cluster.Port = must(strconv.Atoi(os.Args[2]))
 	cluster.Authenticator = gocql.PasswordAuthenticator{Username: os.Args[3], Password: os.Args[4]}
-	cluster.AddressTranslator, cluster.Dialer = byPort{}, byPort{os.Args[1]}
 	cluster.PoolConfig.HostSelectionPolicy = gocql.DCAwareRoundRobinPolicy("east")
 	cluster.RetryPolicy = &gocql.SimpleRetryPolicy{NumRetries: 1}
 	cluster.Timeout, cluster.ConnectTimeout = time.Hour, time.Hour
