@@ -98,6 +98,19 @@ class KubernetesTest(OperationsTest):
         self.assertRegex(done.stderr, error)
         self.assertEqual((self.stateful_set()["spec"], self.pod_uids()), before)
 
+    def check_the_rights_of_the_installer(self, upgrade: str) -> None:
+        """A user with all rights in the namespace and on policies installs nothing, and learns what is missing."""
+        policies = "validatingadmissionpolicies,validatingadmissionpolicybindings"
+        done = self.shell(f"""{KUBECTL} create rolebinding ann --clusterrole=cluster-admin --user=ann
+            kubectl create clusterrole policies --verb='*' --resource={policies}
+            kubectl create clusterrolebinding ann --clusterrole=policies --user=ann
+            until kubectl auth can-i create validatingadmissionpolicies --as=ann; do sleep 0.1; done
+            sed 's/"token":/"as": "ann", &/' "$KUBECONFIG" >ann.kubeconfig
+            export KUBECONFIG=$PWD/ann.kubeconfig
+            {upgrade}""")
+        self.assertIn("needs these rights in all namespaces: get pods, list pods;", done.stderr)
+        self.assertEqual((done.returncode, self.pod_uids()), (2, {}))
+
     def until_policy_applies(self) -> None:
         scale = f"{KUBECTL} scale statefulset/accordd --replicas=1 --dry-run=server"
         wait_until("the API server has loaded the policy", lambda: "scaling neither" in self.shell(scale).stderr)
@@ -330,6 +343,7 @@ class KubernetesTest(OperationsTest):
         upgrade = commands("helm upgrade")
         self.api.add_storage_class("standard")
         self.create_folder()
+        self.check_the_rights_of_the_installer(upgrade)
         output_of(self.shell(upgrade))
         self.assertEqual(len(set(self.scheduled_zones().values())), 3)
         self.edit(VALUES, "nodes: 3", "nodes: 5")
