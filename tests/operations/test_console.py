@@ -18,6 +18,7 @@ from typing import Any
 from playwright.sync_api import Page, expect, sync_playwright
 
 from .support import HOST, LOGINS, TIMEOUT_S, Nodes, OperationsTest, get, replication
+from .tls_proxy import tls_proxy
 
 MARKUP = "<img src=x onerror=document.title=1></code><b>bold"
 # The last character would reverse the text after it, so the console spells it out.
@@ -152,6 +153,27 @@ class PageTest(OperationsTest):
         self.box.spawn("writes.log", "cql", *nodes.contacts(), "--file=writes.cql")
         expect(page.locator("#throughput .legend")).to_have_text(re.compile("succeeded [1-9]"))
         self.finish(page, "job")
+
+    def test_a_build_is_shown_through_a_tls_proxy(self) -> None:
+        nodes = Nodes.with_logins(self.box, "one", 1, "open sesame", '[tls]\npeers = "required"')
+        config = self.box.dir / nodes.config_file(1)
+        config.write_text(config.read_text().replace("[cluster]", '[cluster]\nstream_rate = "64KiB"'))
+        nodes.start()
+        # The rate lets the build take minutes.
+        (self.box.dir / "rows.csv").write_text("".join(f"{key},{key},{'x' * 10_000}\n" for key in range(1000)))
+        nodes.cql(
+            f"CREATE KEYSPACE k {replication(1)}; CREATE TABLE k.t (p int PRIMARY KEY, v int, w text);"
+            "COPY k.t (p, v, w) FROM 'rows.csv';"
+            "CREATE MATERIALIZED VIEW k.by_v AS SELECT * FROM k.t WHERE v IS NOT NULL AND p IS NOT NULL "
+            "PRIMARY KEY (v, p)"
+        )
+        [certificate], [key] = (self.box.dir.glob(f"**/node-1.tls.{kind}") for kind in ("crt", "key"))
+        port = self.enterContext(tls_proxy(certificate, key, nodes.metrics_port(1)))
+        page = self.browse(http_credentials={"username": "admin", "password": "open sesame"}, ignore_https_errors=True)
+        page.goto(f"https://{HOST}:{port}/")
+        expect(page.locator("#work")).to_contain_text(re.compile(r"k\.by_v\s*building, \d+ %"))
+        self.assertEqual(self.errors, [])
+        self.assertEqual([url for url in self.urls if not url.startswith(f"https://{HOST}:{port}/")], [])
 
     def test_the_lists_cover_all_nodes_and_show_user_text_as_text(self) -> None:
         settings = '[statistics]\nslow_threshold = "1us"\n[rows]\ncheckpoint_period = "200ms"\n'

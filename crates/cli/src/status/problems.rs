@@ -1,70 +1,27 @@
-//! Merges the nodes' verdicts into one list, in which each problem appears once.
+//! Lists the problems that the nodes report, without those for which the report has a better line.
 
 use super::query::NodeStatus;
-use node::verdict::{Condition, Level};
-use serde::Serialize;
-use std::collections::BTreeSet;
-
-/// A row of `accord.health`. The names are text, because a newer node may know further conditions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Problem {
-    pub(super) condition: String,
-    pub(super) level: String,
-    /// The node that it is about, or `None` for the whole cluster.
-    pub(super) node: Option<u32>,
-    pub(super) detail: String,
-}
-
-impl Problem {
-    pub(super) fn is(&self, condition: Condition) -> bool {
-        self.condition == condition.name()
-    }
-}
+pub(super) use node::verdict::Reported as Problem;
+use node::verdict::{Condition, merged_problems};
 
 /// One line for each problem that the report does not already show in another form.
 pub(super) fn merge(nodes: &[NodeStatus]) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    let mut lines = Vec::new();
-    for reporter in nodes {
-        for problem in reporter.problems.iter().filter(|problem| !is_shown(problem, reporter, nodes)) {
-            if !seen.insert((&problem.condition, problem.node)) {
-                continue;
-            }
-            lines.push(match problem.level == Level::NotReady.name() {
-                true => format!("node {} is not ready: {}", reporter.id, problem.detail),
-                false => problem.detail.clone(),
-            });
-        }
-    }
-    lines
+    let find = |id: Option<u32>| nodes.iter().find(|node| Some(node.id) == id);
+    merged_problems(&Vec::from_iter(nodes.iter().map(NodeStatus::observed)), |problem, reporter| {
+        find(Some(reporter.id)).is_some_and(|reporter| is_shown(problem, reporter, find(problem.node)))
+    })
 }
 
-/// Whether the report has a better line about `problem`, from the node concerned or from comparing all nodes.
-fn is_shown(problem: &Problem, reporter: &NodeStatus, nodes: &[NodeStatus]) -> bool {
-    let subject = nodes.iter().find(|node| Some(node.id) == problem.node);
+fn is_shown(problem: &Problem, reporter: &NodeStatus, subject: Option<&NodeStatus>) -> bool {
     if problem.is(Condition::NodeDown) {
         let is_unlinked = reporter.peers.iter().any(|peer| Some(peer.id) == problem.node && !peer.connected);
-        // A node that is cut off from a working majority blames all its peers.
-        let is_outvoted = reporter.has(Condition::NoQuorum) && subject.is_some_and(|node| node.ready);
-        return is_outvoted || subject.is_some_and(|node| !node.up || is_unlinked);
+        return subject.is_some_and(|node| !node.up || is_unlinked);
     }
     if problem.is(Condition::LinkFailing) {
-        let repeats = |other: &Problem| other.is(Condition::NodeDown) && other.detail == problem.detail;
-        return subject.is_some_and(|node| !node.up && !node.refused)
-            || nodes.iter().flat_map(|node| &node.problems).any(repeats);
+        return subject.is_some_and(|node| !node.up && !node.refused);
     }
-    if problem.is(Condition::NodeHung) {
-        return subject.is_some_and(|node| node.has(Condition::CannotServe));
-    }
-    if problem.is(Condition::NodeRefusing) {
-        return subject.is_some_and(|node| node.observed().refuses_writes());
-    }
-    if problem.is(Condition::CaughtLying) {
-        return reporter.figures.as_ref().is_some_and(|figures| !figures.caught_lying.is_empty());
-    }
-    // The two queries are not atomic, so the figures in the reason may differ from those in the problem.
-    let words = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
-    !reporter.ready && reporter.reason.as_deref().map(words) == Some(words(&problem.detail))
+    problem.is(Condition::CaughtLying)
+        && reporter.figures.as_ref().is_some_and(|figures| !figures.caught_lying.is_empty())
 }
 
 #[cfg(test)]

@@ -142,7 +142,7 @@ impl NodeStatus {
             up: self.up,
             ready: self.ready,
             reason: self.reason.clone(),
-            problems: self.problems.iter().map(|problem| (problem.condition.clone(), problem.node)).collect(),
+            problems: self.problems.clone(),
             factors: self.factors.clone(),
             critical: self.critical.clone(),
             dependences: self.dependences.clone().unwrap_or_default(),

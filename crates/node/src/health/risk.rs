@@ -184,7 +184,12 @@ mod tests {
     #[test]
     fn a_node_that_has_noticed_the_failure_knows_better_than_the_factors() {
         let is_stopped = |conditions: &[Condition]| {
-            let problem = |condition: &Condition| (condition.name().to_owned(), Some(3));
+            let problem = |condition: &Condition| crate::health::observed::Reported {
+                condition: condition.name().to_owned(),
+                level: "critical".to_owned(),
+                node: Some(3),
+                detail: String::new(),
+            };
             let risk = after(3, |node| {
                 node.up = node.id != 3;
                 node.ready = node.up;

@@ -8,7 +8,7 @@ pub use super::capture::{CaptureFacts, backup_ages};
 pub use super::condition::{Condition, Level};
 pub use super::critical_site::{CriticalSite, DATA_CENTRE, Dependence};
 pub use super::facts::Facts;
-pub use super::observed::Observed;
+pub use super::observed::{Observed, Reported, merged_problems};
 pub use super::risk::{Risk, has_noticed, risk};
 pub use super::tolerance::Tolerance;
 

@@ -50,7 +50,9 @@ impl Console {
             state::add_ring(&mut whole, sources);
             whole["tasks"] = state::tasks(&sources.schema.current()).into();
         }
-        whole["outlook"] = outlook::lines(sources, &nodes).into();
+        let members = outlook::members(sources, &nodes);
+        whole["outlook"] = outlook::lines(sources, &members).into();
+        whole["all_problems"] = outlook::problems(sources.view.node, &members).into();
         // A peer chooses neither its id nor any other field.
         let entry = |(node, mut answer): (NodeId, Value)| json!({ "id": node.0, "report": answer["report"].take(), "error": answer["error"].take() });
         whole["nodes"] = nodes.into_iter().map(entry).collect();

@@ -1,6 +1,6 @@
-//! What a further failure would cost, by the code that `accordd status` uses.
+//! The problems of the cluster, and what a further failure would cost, by the code that `accordd status` uses.
 
-use crate::health::verdict::{CriticalSite, Observed, Verdict, risk};
+use crate::health::verdict::{Condition, CriticalSite, Observed, Reported, Verdict, merged_problems, risk};
 use crate::observability::observer::Snapshot;
 use crate::observability::sites::{Contents, dependences};
 use crate::observability::sources::Sources;
@@ -19,7 +19,12 @@ pub(super) fn own(snapshot: &Snapshot) -> Observed {
     let policy = sources.quorum.status().policy;
     let contents = Contents { cluster: &cluster, schema: Some(&schema), policy: policy.as_deref() };
     let factors = BTreeSet::from_iter(schema.keyspaces.values().map(|of| usize::from(of.replication.factor)));
-    let problems = verdict.problems.iter().map(|of| (of.condition.name().to_owned(), of.node.map(|node| node.0)));
+    let problems = verdict.problems.iter().map(|of| Reported {
+        condition: of.condition.name().to_owned(),
+        level: of.condition.level().name().to_owned(),
+        node: of.node.map(|node| node.0),
+        detail: of.detail.clone(),
+    });
     Observed {
         id: facts.node.0,
         up: true,
@@ -32,10 +37,23 @@ pub(super) fn own(snapshot: &Snapshot) -> Observed {
     }
 }
 
-/// The lines for the top of each page, from the `answers` of all members.
-pub(super) fn lines(sources: &Sources, answers: &BTreeMap<NodeId, Value>) -> Vec<String> {
+/// The input, from the `answers` of all members.
+pub(super) fn members(sources: &Sources, answers: &BTreeMap<NodeId, Value>) -> Vec<Observed> {
+    answers.iter().map(|(node, answer)| observed(sources, *node, &answer["report"])).collect()
+}
+
+/// The problems that `nodes` report. The page has another place for why its `own` node is not ready.
+pub(super) fn problems(own: NodeId, nodes: &[Observed]) -> Vec<String> {
+    let others = nodes.iter().filter(|node| node.id != own.0);
+    let unready = others.filter_map(|node| Some(format!("node {} is not ready: {}", node.id, node.reason.as_ref()?)));
+    let is_down =
+        |id| nodes.iter().flat_map(|node| &node.problems).any(|of| of.is(Condition::NodeDown) && of.node == id);
+    unready.chain(merged_problems(nodes, |of, _| of.is(Condition::LinkFailing) && is_down(of.node))).collect()
+}
+
+/// The lines for the top of each page.
+pub(super) fn lines(sources: &Sources, nodes: &[Observed]) -> Vec<String> {
     let cluster = sources.view.cluster.load();
-    let nodes = Vec::from_iter(answers.iter().map(|(node, answer)| observed(sources, *node, &answer["report"])));
     let mut is_up_by_data_centre: BTreeMap<&str, bool> = BTreeMap::new();
     for (id, member) in cluster.metadata.nodes() {
         *is_up_by_data_centre.entry(&member.site.data_centre).or_default() |=
@@ -46,9 +64,9 @@ pub(super) fn lines(sources: &Sources, answers: &BTreeMap<NodeId, Value>) -> Vec
     // The estimate needs only one token of each node.
     let ring = Vec::from_iter(BTreeMap::from_iter(cluster.metadata.map.ring.iter().copied()));
     if let Ok(topology) = Topology::ring(Epoch(1), &ring) {
-        lines.push(risk(&topology, &nodes).text);
+        lines.push(risk(&topology, nodes).text);
     }
-    lines.extend(CriticalSite::all(&nodes).iter().map(CriticalSite::describe));
+    lines.extend(CriticalSite::all(nodes).iter().map(CriticalSite::describe));
     lines
 }
 

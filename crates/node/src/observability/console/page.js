@@ -2,7 +2,7 @@
 
 /** @import { Heading, Whole } from "./types.js" */
 
-import { element, grouped, show } from "./dom.js";
+import { element, show } from "./dom.js";
 import { drawClients, drawTables } from "./inventory.js";
 import { drawOverview } from "./overview.js";
 import { drawRequests, drawSlowStatements, drawStatements } from "./statements.js";
@@ -35,26 +35,15 @@ let whole = null;
 let polls = 0;
 
 /** @type {(whole: Whole<Partial<Heading>>) => void} */
-function drawHealth({ node, level, not_ready, problems, nodes, outlook }) {
+function drawHealth({ level, not_ready, problems, all_problems, nodes, outlook }) {
   const isWell = nodes.every(({ report }) => report && (report.level ?? "well") === "well");
   if (level === "well" && isWell) show("health", element("span", "good", "ready"));
   else if (not_ready) show("health", element("span", "bad", `not ready: ${not_ready}`));
   else show("health", element("span", "warn", "degraded"));
   show("outlook", ...outlook.map((line) => element("li", "", line)));
+  show("problems", ...all_problems.map((line) => element("li", "", line)));
 
-  // A problem with one node is listed once, however many report it.
-  const own = problems.filter(({ detail }) => detail !== not_ready);
-  const others = nodes.filter(({ id }) => id !== node);
-  const reported = others.flatMap(({ id, report }) =>
-    (report?.problems ?? []).map(({ detail, ...problem }) => ({
-      ...problem,
-      detail: detail.startsWith(`node ${id} `) ? detail : `node ${id} reports: ${detail}`,
-    })),
-  );
-  const distinct = grouped([...own, ...reported], (problem) => [problem.condition, problem.node ?? problem.detail]);
-  show("problems", ...distinct.map(([{ detail }]) => element("li", "", detail)));
-
-  const down = distinct.filter(([{ condition }]) => condition === "node_down").map(([problem]) => problem.node);
+  const down = problems.filter(({ condition }) => condition === "node_down").map(({ node }) => node);
   const silent = nodes.filter(({ id, report }) => !report && !down.includes(id));
   show("silent", ...silent.map(({ id, error }) => element("li", "", `Node ${id} did not answer: ${error}.`)));
 }

@@ -16,6 +16,8 @@ export interface Whole<Report> extends Heading {
   nodes: { id: number; report: Report | null; error: string | null }[];
   /** What a further failure would cost. */
   outlook: string[];
+  /** The problems that any node reports, each once. */
+  all_problems: string[];
 }
 
 /** The reports of the nodes that have answered and that the viewer has chosen. */
