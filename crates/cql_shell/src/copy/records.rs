@@ -9,6 +9,8 @@ use crate::encoding::TextReader;
 /// A request of 16 MiB has twice that size in hexadecimal.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 const FIELDS_MAX: usize = 1 << 16;
+/// A record reserves at most this much for its text before it knows its size.
+const RESERVED_BYTES_MAX: usize = 1024;
 
 pub(super) struct Record {
     /// The line in which it starts.
@@ -52,18 +54,27 @@ pub(super) struct Records {
     chunk: std::vec::IntoIter<u8>,
     line: u64,
     follows_cr: bool,
+    /// About the bytes and the fields of the last record. The next one is usually alike.
+    last_size: (usize, usize),
 }
 
 impl Records {
     pub(super) fn new(source: TextReader, dialect: Dialect) -> Self {
-        Self { source: Some(source), dialect, chunk: Vec::new().into_iter(), line: 1, follows_cr: false }
+        Self {
+            source: Some(source),
+            dialect,
+            chunk: Vec::new().into_iter(),
+            line: 1,
+            follows_cr: false,
+            last_size: (0, 0),
+        }
     }
 
     pub(super) fn read(&mut self) -> Result<Option<Record>, String> {
         let dialect = self.dialect;
         let line = self.line;
-        let mut text = Vec::new();
-        let mut fields = Vec::new();
+        let mut text = Vec::with_capacity(self.last_size.0.min(RESERVED_BYTES_MAX));
+        let mut fields = Vec::with_capacity(self.last_size.1);
         let mut start = 0;
         // A quote opens at the start of a field, or directly after a closing one, which it doubles.
         let mut quote_opens_at = 0;
@@ -105,6 +116,7 @@ impl Records {
             }
         }
         fields.push(start..text.len());
+        self.last_size = (text.len() + text.len() / 4, fields.len());
         let text = String::from_utf8(text).expect("valid text is split only at ASCII characters");
         if dialect.trims {
             for field in &mut fields {
