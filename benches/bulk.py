@@ -1,4 +1,4 @@
-"""Times a load, an export and the builds of indexes and a view, beside their counterparts in PostgreSQL.
+"""Times loads, exports, builds, backups and jobs, beside their counterparts in PostgreSQL.
 
 Run it from the repository's root: python3 -m benches.bulk --help
 """
@@ -27,27 +27,50 @@ class Task(NamedTuple):
     """`{t}` stands for the table, and `{dir}` for the directory of the files."""
 
     name: str
-    cql: str
-    sql: str
-    # Succeeds once the work has ended, if the statement returns before that.
-    probe: str | None = None
+    # A statement, or the arguments of a command.
+    cql: str | tuple[str, ...]
+    sql: str | tuple[str, ...]
+    # If the statement returns before the work has ended: a query, and a pattern for its output once it has.
+    probe: tuple[str, str] | None = None
 
 
 TASKS = [
     Task("`COPY FROM`", "COPY {t} FROM '{dir}/in.csv'", "\\copy {t} FROM '{dir}/in.csv' CSV HEADER"),
     Task("`COPY TO`", "COPY {t} TO '{dir}/out.csv'", "\\copy {t} TO '{dir}/postgres/out.csv' CSV HEADER"),
     Task(
+        "backup without pauses, against `pg_dump`",
+        ("backup", "create", "--pace=100", "{dir}/{t}.backup"),
+        ("pg_dump", "--format=custom", "--file={t}.dump", "postgres"),
+    ),
+    Task(
+        "restore of a table, against `pg_restore`",
+        ("backup", "restore", "{dir}/{t}.backup", "--table=k.{t}", "--as=k.restored"),
+        ("pg_restore", "--clean", "--dbname=postgres", "{t}.dump"),
+    ),
+    Task(
+        "job that deletes a quarter of them",
+        "CREATE JOB {t}_job AS DELETE FROM restored WHERE stock < 2493",
+        "BEGIN; DELETE FROM {t} WHERE stock < 2493; ROLLBACK",
+        ("SELECT name, state FROM accord.jobs", "{t}_job,done"),
+    ),
+    Task(
         "unique index",
         "CREATE UNIQUE INDEX IF NOT EXISTS {t}_name ON {t} (name)",
         "CREATE UNIQUE INDEX ON {t} (name)",
-        "CREATE UNIQUE INDEX IF NOT EXISTS {t}_name ON {t} (name)",
+        ("CREATE UNIQUE INDEX IF NOT EXISTS {t}_name ON {t} (name)", ""),
     ),
     Task(
         "view, against an index",
         "CREATE MATERIALIZED VIEW {t}_stock AS SELECT * FROM {t} WHERE stock IS NOT NULL AND id IS NOT NULL "
         "PRIMARY KEY (stock, id)",
         "CREATE INDEX ON {t} (stock)",
-        "SELECT id FROM {t}_stock WHERE stock = 1 LIMIT 1",
+        ("SELECT id FROM {t}_stock WHERE stock = 1 LIMIT 1", ""),
+    ),
+    Task(
+        "secondary index",
+        "CREATE INDEX ON {t} (added)",
+        "CREATE INDEX ON {t} (added)",
+        ("SELECT count(*) FROM accord.index_builds", r"(?m)^0$"),
     ),
 ]
 
@@ -78,17 +101,28 @@ class Accordd:
     def cql(self, text: str) -> str:
         return self.cluster.box.run(*self.shell, "--keyspace=k", "-e", text)
 
-    def succeeds(self, text: str) -> bool:
-        return self.cluster.box.attempt(*self.shell, "--keyspace=k", "-e", text).returncode == 0
+    def prints(self, text: str, pattern: str) -> bool:
+        done = self.cluster.box.attempt(*self.shell, "--keyspace=k", "--format=csv", "-e", text)
+        return done.returncode == 0 and re.search(pattern, done.stdout) is not None
 
     def run(self, task: Task, **names: object) -> None:
-        if task.probe is None:
+        if isinstance(task.cql, tuple):
+            self.cluster.box.run(*(word.format(**names) for word in task.cql), *self.cluster.contacts())
+        elif task.probe is None:
             self.cql(task.cql.format(**names))
-            return
-        # The statement times out after a few seconds, while its build goes on.
-        self.succeeds(task.cql.format(**names))
-        probe = task.probe.format(**names)
-        wait_until(f"the {task.name} is built", lambda: self.succeeds(probe), timeout=HOUR_S, pause=0.2)
+        else:
+            # The statement may time out after a few seconds, while its work goes on.
+            self.prints(task.cql.format(**names), "")
+            probe = partial(self.prints, *(text.format(**names) for text in task.probe))
+            wait_until(f"the {task.name} has ended", probe, timeout=HOUR_S, pause=0.2)
+
+
+def run_on_postgres(postgres: Postgres, task: Task, **names: object) -> None:
+    if isinstance(task.sql, tuple):
+        program, *words = (word.format(**names) for word in task.sql)
+        postgres.run(program, *postgres.server, *words)
+    else:
+        postgres.sql(task.sql.format(**names))
 
 
 def main() -> None:
@@ -97,7 +131,7 @@ def main() -> None:
     parser.add_argument("--rows", type=integer(2), default=1_000_000)
     parser.add_argument("--nodes", type=integer(1, 5), default=1, help="each with all rows; PostgreSQL has one")
     parser.add_argument("--rounds", type=integer(1), default=3)
-    parser.add_argument("--only", default="", help="a pattern for the tasks that follow the load")
+    parser.add_argument("--only", default="", help="a pattern for the tasks after the load; the job needs the restore")
     args = parser.parse_args()
     tasks = [TASKS[0], *(task for task in TASKS[1:] if re.search(args.only, task.name))]
     times: dict[str, list[tuple[float, float]]] = {task.name: [] for task in tasks}
@@ -108,15 +142,17 @@ def main() -> None:
         (folder / "postgres").mkdir()
         postgres = Postgres(stack, folder / "postgres", Sandbox(stack, args.binary).reserve_ports())
         for table in (f"t{number}" for number in range(args.rounds)):
-            accordd.cql(f"CREATE TABLE {table} ({COLUMNS})")
+            accordd.cql(f"CREATE TABLE {table} ({COLUMNS}) WITH allow_auto_snapshot = false")
             postgres.sql(f"CREATE TABLE {table} ({COLUMNS})")
             # The nodes' checkpoints outlast a task, so PostgreSQL runs all of its tasks first.
-            theirs = [seconds_of(partial(postgres.sql, task.sql.format(t=table, dir=folder))) for task in tasks]
+            theirs = [seconds_of(partial(run_on_postgres, postgres, task, t=table, dir=folder)) for task in tasks]
             postgres.sql(f"DROP TABLE {table}")
             for task, seconds in zip(tasks, theirs, strict=True):
                 times[task.name].append((seconds_of(partial(accordd.run, task, t=table, dir=folder)), seconds))
             if str(args.rows) not in accordd.cql(f"SELECT count(*) FROM {table}").split():
                 raise RuntimeError("the table lacks rows of the file")
+            # The next backup must have only the next table.
+            accordd.cql(f"DROP KEYSPACE k; CREATE KEYSPACE k {replication(args.nodes)}")
     print(markdown.head(f"{args.rows:,} rows", "accordd", "PostgreSQL", "Ratio"))
     for name, pairs in times.items():
         medians = (f"{statistics.median(of):.1f} s" for of in zip(*pairs, strict=True))
