@@ -1,12 +1,13 @@
-"""The bar charts of the benchmarks."""
+"""The charts of the benchmarks."""
 
 import io
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 import matplotlib
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
+from matplotlib.ticker import LogLocator
 
 COLOURS = ("#2b6cb0", "#dd8452", "#55a868", "#8172b3", "#937860")
 BAR_INCHES = 0.22
@@ -50,18 +51,43 @@ def draw(axes: Axes, panel: Panel, shows_names: bool) -> None:
     axes.set_frame_on(False)
 
 
-def bars(title: str, grid: Sequence[Sequence[Panel]], *, has_one_scale: bool = True) -> str:
-    """An SVG file with rows of panels. The panels of a row have bars of the same names."""
-    heights = [len(row[0].bars) + 1 for row in grid]
-    size = (4 + 3 * len(grid[0]) ** 0.5, 0.6 + BAR_INCHES * (sum(heights) + len(grid)))
+def svg_of(title: str, inches: tuple[float, float], fill: Callable[[Figure], None]) -> str:
     svg = io.StringIO()
     # Text stays text, even with a $ in it, and equal figures give equal files.
     with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": "", "text.parse_math": False, "font.size": 9}):
-        figure = Figure(figsize=size, layout="constrained")
+        figure = Figure(figsize=inches, layout="constrained")
         figure.suptitle(title, x=0.01, horizontalalignment="left", fontsize="medium")
+        fill(figure)
+        figure.savefig(svg, format="svg", metadata={"Creator": None, "Date": None, "Format": None, "Type": None})
+    return svg.getvalue()
+
+
+def bars(title: str, grid: Sequence[Sequence[Panel]], *, has_one_scale: bool = True) -> str:
+    """An SVG file with rows of panels. The panels of a row have bars of the same names."""
+    heights = [len(row[0].bars) + 1 for row in grid]
+
+    def fill(figure: Figure) -> None:
         all_axes = figure.subplots(len(grid), len(grid[0]), sharex=has_one_scale, squeeze=False, height_ratios=heights)
         for row, row_of_axes in zip(grid, all_axes, strict=True):
             for column, panel in enumerate(row):
                 draw(row_of_axes[column], panel, shows_names=column == 0)
-        figure.savefig(svg, format="svg", metadata={"Creator": None, "Date": None, "Format": None, "Type": None})
-    return svg.getvalue()
+
+    return svg_of(title, (4 + 3 * len(grid[0]) ** 0.5, 0.6 + BAR_INCHES * (sum(heights) + len(grid))), fill)
+
+
+def curves(title: str, across: str, xs: Sequence[int], panels: Mapping[str, Mapping[str, Sequence[float]]]) -> str:
+    """An SVG file with panels side by side, each with a line for each name. Both scales are logarithmic."""
+
+    def fill(figure: Figure) -> None:
+        for axes, (name, lines) in zip(figure.subplots(1, len(panels), squeeze=False)[0], panels.items(), strict=True):
+            for (label, ys), colour in zip(lines.items(), COLOURS, strict=False):
+                axes.loglog(xs, ys, marker="o", color=colour, label=label)
+            axes.set_title(name, loc="left", fontweight="bold", fontsize="medium")
+            axes.set_xticks(xs, [f"{x:,}" for x in xs])
+            axes.set_xlabel(across)
+            axes.yaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
+            axes.yaxis.set_major_formatter("{x:,g}")
+            axes.minorticks_off()
+            axes.legend(frameon=False)
+
+    return svg_of(title, (4 * len(panels), 3), fill)

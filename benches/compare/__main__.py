@@ -1,5 +1,6 @@
 """Runs SimpleBank in turns on accordd, Apache Cassandra and PostgreSQL, checks the balances, and writes a table and a
-plot. It starts all servers on this machine, and needs Linux and PostgreSQL 15 or later, and for Cassandra Maven and
+plot. With --curve, it runs the mix from 1 to 1,024 clients, and PostgreSQL gets as many connections.
+It starts all servers on this machine, and needs Linux and PostgreSQL 15 or later, and for Cassandra Maven and
 micromamba. With --tpcc, it runs TPC-C on accordd and PostgreSQL instead, and writes only tables.
 """
 
@@ -13,8 +14,8 @@ from .accordd import Accordd, build
 from .cassandra import Cassandra
 from .cli import CUSTOMERS_MIN, PORT_MAX, PORTS_PER_SUBJECT, build_spec, integer, report_errors
 from .postgres import Postgres
-from .report import Results, cell, plot, table
-from .subject import SHARES, Load, Subject
+from .report import Results, cell, curve_plot, curve_table, plot, table
+from .subject import CURVE, SHARES, Load, Subject
 
 LOADS = ("mix", "balance", "transfer", "payment", "payment:1", "balance:1")
 OTHERS = ("cassandra", "postgres")
@@ -49,6 +50,7 @@ def parse_arguments() -> argparse.Namespace:
         metavar="TYPE[:CLIENTS[:ZIPF]]",
         help=f"mix, {', '.join(SHARES)}; 128 clients unless given (default: {' '.join(LOADS)})",
     )
+    add("--curve", action="store_true", help="in place of --loads: the mix with 1 to 1,024 clients")
     add("--nodes", type=int, choices=(1, 3), default=3, help="of each database (default: %(default)s)")
     add("--customers", type=integer(CUSTOMERS_MIN), default=100_000, help="(default: %(default)s)")
     add("--rounds", type=integer(1), default=3, help="of each load on each database (default: %(default)s)")
@@ -68,7 +70,11 @@ def parse_arguments() -> argparse.Namespace:
     add("--out", type=Path, default=Path("target/compare"), help="writes OUT.md and OUT.svg (default: %(default)s)")
     args = parser.parse_args()
     if args.others is None:
-        args.others = ["postgres"] if args.tpcc else OTHERS
+        args.others = ["postgres"] if args.tpcc or args.curve else OTHERS
+    if args.curve:
+        if args.tpcc or args.loads != parser.get_default("loads"):
+            parser.error("--curve has its own loads")
+        args.loads = [Load("mix", clients) for clients in CURVE]
     if args.tpcc and "cassandra" in args.others:
         parser.error("Cassandra cannot run --tpcc, whose transactions take keys from references")
     if args.tpcc and any(getattr(args, name) != parser.get_default(name) for name in ("loads", "customers")):
@@ -93,7 +99,7 @@ def start(stack: ExitStack, args: argparse.Namespace) -> list[Subject]:
         elif spec == "cassandra":
             subjects.append(Cassandra(stack, driver, folder, args.nodes, args.customers, args.warm_minutes))
         else:
-            subjects.append(Postgres(stack, folder, port, args.nodes, args.customers))
+            subjects.append(Postgres(stack, folder, port, args.nodes, args.customers, args.curve))
     return subjects
 
 
@@ -113,9 +119,10 @@ def main() -> None:
                     print(f"{load}: {subject.name}: {cell(rounds[-1:])}", flush=True)
         for subject in subjects:
             subject.check()
-    print(f"all balances are right\n\n{table(subjects, results)}")
-    Path(f"{args.out}.md").write_text(table(subjects, results))
-    Path(f"{args.out}.svg").write_text(plot(subjects, results))
+    text = (curve_table if args.curve else table)(subjects, results)
+    print(f"all balances are right\n\n{text}")
+    Path(f"{args.out}.md").write_text(text)
+    Path(f"{args.out}.svg").write_text((curve_plot if args.curve else plot)(subjects, results))
 
 
 if __name__ == "__main__":

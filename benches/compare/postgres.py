@@ -8,9 +8,9 @@ from pathlib import Path
 
 from tests.launcher import HOST, claim
 
-from .subject import INITIAL_BALANCE, SHARES, WARMUP_S, Figures, Load, Subject, run
+from .subject import CURVE, INITIAL_BALANCE, SHARES, WARMUP_S, Figures, Load, Subject, run
 
-# With more than one client, the better of these numbers of connections counts.
+# With more clients than the first, the better of these numbers of connections counts, except on the curve.
 CONNECTIONS = (32, 128)
 
 PAY = (
@@ -95,9 +95,11 @@ class Postgres(Servers, Subject):
         f"has one request per connection, and the better of {CONNECTIONS[0]} and {CONNECTIONS[1]} connections counts"
     )
 
-    def __init__(self, stack: ExitStack, folder: Path, port: int, nodes: int, customers: int) -> None:
-        super().__init__(stack, folder, port, "shared_buffers = 1GB")
-        self.customers = customers
+    def __init__(self, stack: ExitStack, folder: Path, port: int, nodes: int, customers: int, is_curve: bool) -> None:
+        super().__init__(
+            stack, folder, port, f"shared_buffers = 1GB\nmax_connections = {CURVE[-1] + 20 if is_curve else 200}"
+        )
+        self.customers, self.is_curve = customers, is_curve
         self.replicate(nodes)
         self.sql(
             "CREATE TABLE accounts (id bigint, kind text, balance bigint, PRIMARY KEY (id, kind)) WITH (fillfactor=80)",
@@ -112,10 +114,28 @@ class Postgres(Servers, Subject):
         for kind, statement in STATEMENTS.items():
             (folder / f"{kind}.sql").write_text(f"\\set a random(0, {customers - 1})\n{steps}{statement};\n")
 
-    def pgbench(self, kind: str, connections: int, seconds: int) -> Figures:
+    def options(self, kind: str, connections: int) -> list[str]:
         shares = SHARES if kind == "mix" else {kind: 1}
         options = [*self.server, "--no-vacuum", "--protocol=prepared", f"--client={connections}", "--max-tries=10"]
-        options += [f"--file={name}.sql@{share}" for name, share in shares.items()]
+        return options + [f"--file={name}.sql@{share}" for name, share in shares.items()]
+
+    def steady(self, load: Load, seconds: int) -> Figures:
+        """Counts only the end of a longer run, because hundreds of backends take many seconds to start and prepare."""
+        length = WARMUP_S + load.clients // 32 + seconds
+        self.run("pgbench", *self.options(load.kind, load.clients), f"--time={length}", "--log", "postgres")
+        lines = map(str.split, self.take_log().splitlines())
+        ends = [(int(second) + int(micros) / 1e6, time) for _, _, time, _, second, micros, *_ in lines]
+        # The clients stop one by one during the last moments.
+        until = max((end for end, _ in ends), default=0) - WARMUP_S / 2
+        times = [time for end, time in ends if until - seconds < end <= until]
+        latencies = sorted(int(time) for time in times if time.isdigit())
+        if not latencies:
+            raise RuntimeError(f"pgbench logged no transaction in {seconds} s; raise --seconds")
+        failed = 100 * (1 - len(latencies) / len(times))
+        return Figures(len(latencies) / seconds, latencies[len(latencies) * 99 // 100] / 1000, failed)
+
+    def pgbench(self, kind: str, connections: int, seconds: int) -> Figures:
+        options = self.options(kind, connections)
         self.run("pgbench", *options, f"--time={WARMUP_S}", "postgres")
         logging = ("--log", f"--sampling-rate={1 if connections == 1 else 0.1}")
         report = self.run("pgbench", *options, f"--time={seconds}", *logging, "postgres")
@@ -127,6 +147,8 @@ class Postgres(Servers, Subject):
         return Figures(rate, latencies[len(latencies) * 99 // 100] / 1000, failed)
 
     def measure(self, load: Load, seconds: int) -> Figures:
+        if self.is_curve:
+            return self.steady(load, seconds)
         counts = {min(load.clients, count) for count in CONNECTIONS}
         return max((self.pgbench(load.kind, count, seconds) for count in counts), key=lambda it: it.per_second)
 

@@ -1,6 +1,6 @@
 """The table and the plot of a comparison."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from statistics import median
 
 from benches import figures, markdown
@@ -55,3 +55,25 @@ def plot(subjects: Sequence[Subject], results: Results) -> str:
         bars = [Bar(subjects[index].name, rate, f"{rate:,.0f}", index) for index, rate in enumerate(rates)]
         grid.append([Panel(str(load), bars)])
     return figures.bars("SimpleBank transactions per second; each load has its own scale", grid, has_one_scale=False)
+
+
+def curve_table(subjects: Sequence[Subject], results: Results) -> str:
+    """The first subject is accordd, and its costs show what more clients save."""
+    names = ("CPU, µs", "messages", "members of its bundle")
+    rows = []
+    for load, each in results.items():
+        costs = (median(it.costs[name] for it in each[0]) for name in names)
+        cells = (cell(rounds, each[0]) for rounds in each)
+        rows.append([f"{load.clients:,}", *cells, *(f"{cost:.{int(cost < 50)}f}" for cost in costs)])
+    return markdown.table(["Clients of the mix", *(subject.name for subject in subjects), *names], rows) + "\n"
+
+
+def curve_plot(subjects: Sequence[Subject], results: Results) -> str:
+    def lines(figure: Callable[[Figures], float]) -> dict[str, list[float]]:
+        return {
+            subject.name: [median(map(figure, each[index])) for each in results.values()]
+            for index, subject in enumerate(subjects)
+        }
+
+    panels = {"transactions per second": lines(lambda it: it.per_second), "p99, ms": lines(lambda it: it.p99_ms)}
+    return figures.curves("The mix of SimpleBank", "clients", [load.clients for load in results], panels)

@@ -12,6 +12,8 @@ from tests.launcher import output_of
 SHARES = {"balance": 60, "payment": 25, "transfer": 10, "audit": 4, "payroll": 1}
 INITIAL_BALANCE = 1000
 WARMUP_S = 1
+# The numbers of clients of `--curve`.
+CURVE = (1, 4, 16, 32, 128, 256, 1024)
 
 
 @dataclass(frozen=True)
