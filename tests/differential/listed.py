@@ -116,6 +116,7 @@ REASONS = {
     "password-length": "An empty password cannot log in, and bcrypt ignores bytes beyond 72.",
     "redefined-column": "Column ids are not reused, so old values cannot reappear.",
     "redundant-clause": COMPATIBILITY,
+    "reference-name": "A name made of bytes is unreadable.",
     "repeated-assignment": "One of two increments would be lost.",
     "repeated-increment": "This is a current limit of accordd.",
     "static-in-failed-insert": COMPATIBILITY,
@@ -572,6 +573,12 @@ CONDITIONAL = "^(?!BEGIN TRANSACTION).* IF "
 STATEMENTS = (
     Rule("java-name", "column (types|names)|marker names", when=only_specs(JAVA)),
     Rule("literal-in-name", "(column|marker) names", when=only_specs(rf"\[.*({RESPELLED})|\"Z z\"[.[]|{JAVA}")),
+    Rule(
+        "reference-name",
+        "(column|marker) names",
+        cql="^BEGIN TRANSACTION",
+        when=only_specs(rf"^r\d+\..*(\[0x[\da-f]*\]|\.0x\d{{4}}) |{JAVA}"),
+    ),
     # Only stored data can show that an element is missing.
     Rule("early-validation", "invalid instead of rows", ours=f"^(?!.*({MISSING_ELEMENT}))", when=not_applied),
     Rule(

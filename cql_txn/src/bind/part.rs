@@ -10,14 +10,12 @@ use cql_value::{Type, quote_name};
 /// Where a part is used, which decides the name of its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Usage {
-    /// `m['x']`, `u.a`
+    /// `m['x']`, `u.a`. Cassandra names the part of a reference by its bytes instead, as in `m[0x78]` and `u.0x0000`.
     Selector,
     /// `value(m)`, `u.a`
     Assignment,
     /// `m['x']`, `u.'a'`
     Condition,
-    /// `m[0x78]`, `u.0x0000`
-    Reference,
 }
 
 impl Binder<'_> {
@@ -50,8 +48,6 @@ impl Binder<'_> {
                     (Usage::Condition, _) => format!("{}[{}]", quote_name(column), key_label(term)),
                     (Usage::Selector, _) => format!("{column}[{}]", label(term)),
                     (Usage::Assignment, _) => format!("value({column})"),
-                    (Usage::Reference, Source::Bytes(bytes)) => format!("{column}[0x{}]", hex::encode(bytes)),
-                    (Usage::Reference, _) => format!("{column}[?]"),
                 };
                 Ok((PartUse::Element(source), named(value, name)))
             }
@@ -63,7 +59,6 @@ impl Binder<'_> {
                 let name = match usage {
                     Usage::Selector | Usage::Assignment => format!("{column}.{text}"),
                     Usage::Condition => format!("{}.'{text}'", quote_name(column)),
-                    Usage::Reference => format!("{column}.0x{number:04x}"),
                 };
                 Ok((PartUse::Field(number as u16), named(&user.fields[number].1, name)))
             }

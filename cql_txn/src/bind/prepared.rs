@@ -504,7 +504,7 @@ impl Prepared {
     /// The program that runs `bound`, a binding of this statement.
     pub(crate) fn program(&self, bound: &Bound, derived: Vec<crate::plan::Derived>) -> Program {
         let groups = self.template.tables.iter().map(|table| table.group).collect();
-        let statement = Statement { plan: bound.body.clone(), groups, derived, digest: None };
+        let statement = Statement { plan: bound.body.clone(), groups, derived, digest: None, names_conflict: false };
         Program::of(statement, bound.kind, self.views_and_images.clone())
     }
 

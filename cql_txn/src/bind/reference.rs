@@ -87,7 +87,7 @@ impl<'a> Binder<'a> {
         };
         let mut spec = self.tables[table].spec(self.column_at(table, column));
         spec.name = reference.column.as_ref().map_or(spec.name, |name| name.text.clone());
-        let (part, mut spec) = self.part_of(&spec, reference.part.as_ref(), Usage::Reference)?;
+        let (part, mut spec) = self.part_of(&spec, reference.part.as_ref(), Usage::Selector)?;
         self.count_result_type(&spec.ty, reference.name.at)?;
         spec.name = format!("{}.{}", reference.name.text, spec.name);
         of.part = part;
