@@ -1,9 +1,8 @@
 """A production schema on a cluster that lacks its nodes and data centres."""
 
 import struct
-from functools import partial
 
-from cassandra import ConsistencyLevel, Unavailable, WriteTimeout
+from cassandra import ConsistencyLevel, Unavailable
 from cassandra.cluster import Session
 from cassandra.policies import FallthroughRetryPolicy
 from cassandra.protocol import ConfigurationException
@@ -33,15 +32,6 @@ def warnings(session: Session, statement: str) -> str:
     return "\n".join(session.execute(statement).response_future.warnings or [])
 
 
-def is_written(session: Session, statement: str) -> bool:
-    """`accordd dev` has the default quorum timeout, which the creation of a store can outlast on busy cores."""
-    try:
-        session.execute(statement)
-    except WriteTimeout:
-        return False
-    return True
-
-
 class MissingReplicasTest(OperationsTest):
     def dev(self, name: str) -> Session:
         port = self.box.reserve_ports(offsets=(-2000, -1000, 0)) - 2000
@@ -57,8 +47,7 @@ class MissingReplicasTest(OperationsTest):
             for table, option in TABLES.items():
                 session.execute(f"CREATE TABLE {name}.{table} (k int PRIMARY KEY, v int) WITH {option}")
                 if (name, table) == ("plain", "q"):
-                    first = "INSERT INTO plain.q (k, v) VALUES (0, 0)"
-                    wait_until("the store of quorum tables exists", partial(is_written, session, first))
+                    wait_until("the table has created its store", lambda: any(self.box.dir.glob("**/quorum/rows")))
                 for key in KEYS:
                     session.execute(f"INSERT INTO {name}.{table} (k, v) VALUES ({key}, 0)")
 

@@ -37,7 +37,7 @@ ADD = "UPDATE k.t SET v += 1 WHERE p = 1 IF EXISTS"
 DUPLICATE = "INSERT INTO k.t (p, name) VALUES (2, 'Ann')"
 
 
-class Outcomes(unittest.TestCase):
+class RegionsTest(unittest.TestCase):
     binary: ClassVar[str]
     language: ClassVar[str]
 
@@ -53,8 +53,17 @@ class Outcomes(unittest.TestCase):
         self.box.run(*self.shell(1, SCHEMA))
 
     def shell(self, node: int, text: str) -> tuple[str, ...]:
-        return ("cql", f"--contact={HOSTS[0]}:{self.port + node - 1}", "--format=csv", "-e", text)
+        return ("cql", f"--contact={HOSTS[node - 1]}:{self.port}", "--format=csv", "-e", text)
 
+
+class NodeDriver(RegionsTest):
+    def test_a_client_reaches_its_own_region_from_any_contact_point(self) -> None:
+        for region in ("east", "west", "north"):
+            arguments = (str(ROOT / "tests/drivers/node/region.mjs"), HOSTS[0], str(self.port), region, self.password)
+            self.assertEqual(self.box.run(*arguments, program="node"), f"{region}\n")
+
+
+class Outcomes(RegionsTest):
     def assert_added(self, count: int) -> None:
         self.assertEqual(self.box.run(*self.shell(2, "SELECT v FROM k.t WHERE p = 1")).split(), ["v", str(count)])
 
@@ -104,6 +113,7 @@ class Outcomes(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    Outcomes.binary = os.path.abspath(sys.argv.pop(1))
-    Outcomes.language = sys.argv.pop(1)
-    unittest.main()
+    RegionsTest.binary = os.path.abspath(sys.argv.pop(1))
+    RegionsTest.language = sys.argv.pop(1)
+    # Node.js has no package.
+    unittest.main(defaultTest="NodeDriver" if RegionsTest.language == "node" else "Outcomes")

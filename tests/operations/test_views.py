@@ -195,7 +195,9 @@ class ViewTest(OperationsTest):
         wait_until("node 1 knows", lambda: nodes.metric(1, "accordd_link_connected") == 1)
         drops = ("DROP INDEX k.one_name", "DROP MATERIALIZED VIEW k.by_g")
         for drop in drops:
-            self.assert_fails(1, "too many replicas are down", "cql", *nodes.contacts([1]), "-e", drop)
+            self.assert_fails(
+                1, "replicas are down.* 2 are needed, and 1 are up", "cql", *nodes.contacts([1]), "-e", drop
+            )
         nodes.start()
         nodes.cql(f"{'; '.join(drops)}; UPDATE k.t SET name = 'twice' WHERE p IN (1, 2)")
         self.assertEqual(nodes.cql("SELECT name FROM k.t"), ["twice"] * 2)

@@ -1,10 +1,12 @@
 //! Decides whether a SELECT may read a recent moment instead of the latest writes.
 
+use crate::error::Error;
 use crate::statement::Target;
 use cql_txn::Prepared;
 use cql_txn::ast::Clauses;
 use protocol::Micros;
 use snapshot::Wanted;
+use std::time::Duration;
 
 const LOCAL_QUORUM: u16 = 6;
 const LOCAL_ONE: u16 = 10;
@@ -34,6 +36,24 @@ impl LocalRead {
         let wanted = Wanted { group, tables };
         let has_all = used.iter().all(|(id, _)| wanted.tables.iter().any(|(table, _)| table == id));
         has_all.then(|| Box::new(Self { wanted, within, is_of_table: !clauses.snapshot }))
+    }
+
+    /// Adds the bound to an `error` about missing replicas, which a read of a recent moment would not have needed.
+    pub(crate) fn explain(&self, error: &Error) -> Option<Error> {
+        let bound = Duration::from_micros(self.within.0);
+        let source = if self.is_of_table { "the table's local_reads, at LOCAL_ONE or LOCAL_QUORUM" } else { "WITHIN" };
+        let explained = |message: &str| {
+            format!(
+                "{message}; a local read needs a moment that is at most {bound:?} old ({source}), and this read had none"
+            )
+        };
+        match error {
+            Error::Unavailable { message, required, alive } => {
+                Some(Error::Unavailable { message: explained(message), required: *required, alive: *alive })
+            }
+            Error::ReadTimeout(message) => Some(Error::ReadTimeout(explained(message))),
+            _ => None,
+        }
     }
 
     /// How old the rows of a request at this consistency level may be.

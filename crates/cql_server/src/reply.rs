@@ -17,7 +17,7 @@ use crate::server::Server;
 use crate::session::LOST_STATE;
 use crate::snapshots::SnapshotUse;
 use crate::statement::{Plan, Statement};
-use crate::statistics::Meter;
+use crate::statistics::{Label, Meter};
 use crate::traces::{TraceDetails, Traced};
 use agreement::PendingAgreement;
 use cql_txn::{Bound, CELL_BYTES, Outcome, Projection, Scanned, TxnResult, decode_result};
@@ -57,6 +57,8 @@ pub(crate) struct Reply {
     /// The paging state that goes with those rows.
     pub(crate) next_page: Option<Vec<u8>>,
     pub(crate) meter: Meter,
+    /// Present for a COMMIT, which the statistics count by the statements of its transaction.
+    pub(crate) label: Option<Arc<Label>>,
     /// Present for EXPLAIN ANALYZE: how the pages have found their partitions.
     pub(crate) accesses: Option<BTreeSet<String>>,
     /// See [`Origin::waited`].
@@ -109,6 +111,7 @@ impl Reply {
             projection: None,
             next_page: None,
             meter: Meter::default(),
+            label: None,
             accesses: None,
             waited: Duration::ZERO,
             state: None,
@@ -433,7 +436,8 @@ impl Reply {
     /// Marks the request as answered. A trace is stored first, so that it exists when the client queries it.
     fn answered(&mut self, error: Option<&Error>) {
         self.is_answered = true;
-        self.meter.record((&self.server, self.permit.outbox()), &self.statement, (&self.details, self.quorum), error);
+        let counted = (&*self.statement, self.label.as_ref());
+        self.meter.record((&self.server, self.permit.outbox()), counted, (&self.details, self.quorum), error);
         self.server.security().audit_request(self.permit.outbox(), Some(&self.statement), error);
         if let Some(traced) = &self.traced {
             self.details.summary = TraceDetails::summary_of(error);
@@ -452,8 +456,8 @@ impl Reply {
     }
 
     fn fail(&mut self, error: &Error) {
-        let concealed = self.concealed(error);
-        let error = concealed.as_ref().unwrap_or(error);
+        let reworded = self.concealed(error).or_else(|| self.statement.local_read.as_ref()?.explain(error));
+        let error = reworded.as_ref().unwrap_or(error);
         if let Some(snapshot) = &self.snapshot {
             snapshot.on_error(error);
         }

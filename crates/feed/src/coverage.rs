@@ -24,7 +24,9 @@
 //! transactions. That does not hold at its stuck keys, so a reader names its [`Keys`]. Any majority also covers
 //! [slow](Replicas::is_slow) replicas, because every recovery finds only votes against the fast path.
 
-use protocol::{Hooks, Key, Mutant, NodeId, NodeSet, Placement, Replicas, Sealing, Shard, TableId, Topology, quorum};
+use protocol::{
+    Hooks, Key, Mutant, NoHooks, NodeId, NodeSet, Placement, Replicas, Sealing, Shard, TableId, Topology, quorum,
+};
 
 /// The keys of a shard that a reader depends on.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +88,21 @@ pub fn suffices(shard: &Shard, keys: Keys<'_>, nodes: &NodeSet, hooks: &impl Hoo
 pub fn suffices_in(topology: &Topology, group: u8, keys: Keys<'_>, nodes: &NodeSet, hooks: &impl Hooks) -> bool {
     let mut shards = topology.shards().iter().filter(|shard| shard.range.group == group).peekable();
     shards.peek().is_some() && shards.all(|shard| suffices(shard, keys, nodes, hooks))
+}
+
+/// For the first shard of a replication group in which `nodes` do not suffice: how many replicas would, and how many of
+/// `nodes` are its replicas.
+pub fn shortfall_in(topology: &Topology, group: u8, nodes: &NodeSet) -> Option<(usize, usize)> {
+    let is_short = |shard: &Shard, nodes: &NodeSet| !suffices(shard, Keys::NONE, nodes, &NoHooks);
+    let shard = topology.shards().iter().find(|shard| shard.range.group == group && is_short(shard, nodes))?;
+    let replicas = deciders(shard);
+    let mut enough = nodes.clone();
+    for missing in replicas.without(nodes).iter() {
+        if is_short(shard, &enough) {
+            enough.insert(missing);
+        }
+    }
+    Some((replicas.count_in(&enough), replicas.count_in(nodes)))
 }
 
 fn is_sufficient(set: &Replicas, nodes: &NodeSet) -> bool {

@@ -405,10 +405,10 @@ impl Peers for NodeProxy {
         self.ask(move |node, tell| tell(node.may_quorum_lack_schema(group, version)), answer);
     }
 
-    fn can_fence(&self, group: u8) -> bool {
+    fn fence_shortfall(&self, group: u8) -> Option<(usize, usize)> {
         let topology = &self.view.cluster.load().topology;
         let up = topology.voters().iter().filter(|node| self.view.presence.counts_on(*node)).collect();
-        feed::coverage::suffices_in(topology, group, feed::coverage::Keys::NONE, &up, &protocol::NoHooks)
+        feed::coverage::shortfall_in(topology, group, &up)
     }
 
     fn has_distant_peers(&self) -> bool {
