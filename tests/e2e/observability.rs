@@ -14,7 +14,7 @@ use workload::simplebank;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const TABLES: [&str; 26] = [
+const TABLES: [&str; 27] = [
     "auth_caches",
     "blocked_by",
     "caches",

@@ -14,7 +14,7 @@ from cassandra.protocol import SyntaxException
 from cassandra.query import SimpleStatement
 
 from .driver import MODES, DriverTest
-from .support import Nodes, OperationsTest, replication
+from .support import Nodes, OperationsTest, replication, wait_until
 
 
 class ExplainTest(DriverTest):
@@ -88,6 +88,28 @@ class ExplainTest(DriverTest):
         select = "SELECT p FROM k.t WHERE p = 1 AND name = 'bob'"
         for text in (f"{select} USING SNAPSHOT", f"BEGIN TRANSACTION {select}; COMMIT TRANSACTION"):
             self.assertEqual(self.rows(text), [(1,)])
+
+    def test_an_analysis_names_an_index_until_it_is_built(self) -> None:
+        self.create("p int PRIMARY KEY, v int")
+        self.write("INSERT INTO k.{} (p, v) VALUES (?, 1)", [(p,) for p in range(10)])
+        host = self.session.cluster.metadata.all_hosts()[0]
+
+        def analysis(table: str) -> dict[str, str]:
+            text = f"EXPLAIN ANALYZE SELECT p FROM k.{table} WHERE v = 1"
+            return dict(map(tuple, self.session.execute(text, host=host)))
+
+        def is_named_while_new() -> bool:
+            """A small build may end before the first query."""
+            self.session.execute("DROP INDEX IF EXISTS k.by_v")
+            self.session.execute("CREATE INDEX by_v ON k.t (v)", host=host)
+            return analysis("t").get("index build", "").startswith("by_v is 0 % built")
+
+        wait_until("an analysis names the new index", is_named_while_new)
+        self.session.execute("CREATE INDEX ON k.q (v)")
+        builds = "SELECT * FROM accord.index_builds"
+        wait_until("the indexes are built", lambda: not self.session.execute(builds, host=host).all())
+        for table in MODES:
+            self.assertNotIn("index build", analysis(table))
 
     def test_statistics_and_traces_have_the_rows_read(self) -> None:
         self.create("p int, c int, v int, PRIMARY KEY (p, c)")

@@ -165,6 +165,7 @@ python_tests! { console_page = "tests.operations.test_console.PageTest":
     the_page_follows_a_loaded_cluster_and_shows_user_text_as_text,
     the_lists_cover_all_nodes_and_show_user_text_as_text,
     a_job_is_shown_and_each_request_counts_once,
+    a_build_is_shown_through_a_tls_proxy,
     a_lying_node_is_named,
     waits_streams_surveys_and_any_names_are_drawn,
 }
@@ -308,6 +309,7 @@ python_tests! { indexes = "tests.operations.test_indexes.IndexTest":
 
 python_tests! { dev_regions = "tests.operations.test_dev_regions.RegionsTest":
     regions_are_distant_and_one_can_be_cut_off,
+    the_other_commands_find_the_addresses_of_each_start,
     separate_processes_use_the_same_links,
     a_restore_ends_although_a_region_has_more_nodes_than_replicas_of_the_metadata,
     mistakes_are_refused_and_create_nothing,

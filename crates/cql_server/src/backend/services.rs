@@ -104,9 +104,10 @@ pub trait Peers {
         answer(false);
     }
 
-    /// Whether enough replicas of a replication group are up to confirm a [`cql_txn::Fence`].
-    fn can_fence(&self, _group: u8) -> bool {
-        true
+    /// Present if too few replicas of a replication group are up to confirm a [`cql_txn::Fence`]: how many some
+    /// partition needs, and how many it has.
+    fn fence_shortfall(&self, _group: u8) -> Option<(usize, usize)> {
+        None
     }
 
     /// Whether some peers are in other regions.

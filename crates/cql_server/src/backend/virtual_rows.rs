@@ -39,6 +39,8 @@ pub enum VirtualTable {
     Snapshots,
     /// The snapshots that it holds only for repeated requests.
     RetainedSnapshots,
+    /// The secondary indexes that this node has not finished.
+    IndexBuilds,
     /// What this node stores of each table.
     Sizes(SizeTable),
 }

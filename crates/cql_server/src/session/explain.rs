@@ -1,7 +1,7 @@
 //! Answers EXPLAIN. With ANALYZE it also runs a statement that only reads, through all its pages, and discards the rows.
 
 use super::{Attempt, Halt, INLINE_PLAN_BYTES};
-use crate::backend::{Form, QuorumOptions};
+use crate::backend::{Field, Form, QuorumOptions, VirtualTable};
 use crate::error::Error;
 use crate::reply::{Reply, ReplyOptions, dropped};
 use crate::request::Parameters;
@@ -162,6 +162,7 @@ struct Analysis {
 
 impl Analysis {
     async fn run(&self, reply: &mut Reply) -> Result<Vec<Property>, Error> {
+        let builds = self.index_builds().await?;
         let began = Instant::now();
         let mut returned = 0;
         let mut pages = 0;
@@ -174,6 +175,7 @@ impl Analysis {
         }
         let mut properties =
             Vec::from_iter(reply.accesses.iter().flatten().map(|access| ("access used", access.clone())));
+        properties.extend(builds);
         properties.extend([
             ("rows read", reply.meter.rows_read.max(returned).to_string()),
             ("rows returned", returned.to_string()),
@@ -181,6 +183,34 @@ impl Analysis {
             ("rounds", reply.meter.rounds.to_string()),
             ("time", format!("{:.3} ms", began.elapsed().as_secs_f64() * 1000.0)),
         ]);
+        Ok(properties)
+    }
+
+    /// The unfinished indexes of the table. The rows that a replica searches in their place are not counted.
+    async fn index_builds(&self) -> Result<Vec<Property>, Error> {
+        let prepared = scan::prepared(&self.statement)?;
+        let Some(table) = prepared.accesses().first().filter(|_| prepared.lists_partitions()) else {
+            return Ok(Vec::new());
+        };
+        let (sender, receiver) = oneshot::channel();
+        self.server.backend().virtual_rows(VirtualTable::IndexBuilds, Box::new(move |rows| drop(sender.send(rows))));
+        let mut properties = Vec::new();
+        for row in receiver.await.unwrap_or_default() {
+            if let [
+                (_, Field::Text(keyspace)),
+                (_, Field::Text(name)),
+                (_, Field::Text(base)),
+                (_, Field::Int(percent)),
+            ] = &row[..]
+                && (keyspace, base) == (&table.keyspace, &table.table)
+            {
+                let text = format!(
+                    "{name} is {percent} % built on this node; a replica without it searches its table, and the rows \
+                     read leave those out"
+                );
+                properties.push(("index build", text));
+            }
+        }
         Ok(properties)
     }
 

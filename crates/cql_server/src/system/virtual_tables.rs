@@ -54,6 +54,7 @@ pub(super) static TABLES: &[SystemTable] = &[
         source: Source::Feed,
     },
     table("health", VirtualTable::Health, "the problems that this node knows of; empty if all is well", HEALTH),
+    table("index_builds", VirtualTable::IndexBuilds, "the secondary indexes that this node is building", INDEX_BUILDS),
     SystemTable {
         keyspace: NODE_KEYSPACE,
         name: "jobs",
@@ -127,6 +128,9 @@ pub(super) static TABLES: &[SystemTable] = &[
         source: Source::ViewBuilds,
     },
 ];
+
+const INDEX_BUILDS: &[SystemColumn] =
+    &[partition("keyspace_name", T), clustering("name", T), regular("base_table", T), regular("percent", I)];
 
 const NODES: &[SystemColumn] = &[
     partition("node", I),

@@ -5,6 +5,7 @@ pub(super) mod console;
 mod exposition;
 mod facts;
 pub(super) mod http;
+mod index_builds;
 mod memory;
 mod metrics;
 pub(super) mod observer;

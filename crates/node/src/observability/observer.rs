@@ -73,6 +73,9 @@ impl Observer {
         if let VirtualTable::Sizes(table) = table {
             return sizes::rows(self, table).await;
         }
+        if table == VirtualTable::IndexBuilds {
+            return super::index_builds::rows(self).await;
+        }
         if matches!(table, VirtualTable::Snapshots | VirtualTable::RetainedSnapshots) {
             let mut snapshots = crate::snapshots::pins::list(&self.workers, &self.rows).await;
             snapshots.retain(|_, held| held.pin.retained_as().is_none() == (table == VirtualTable::Snapshots));

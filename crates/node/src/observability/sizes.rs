@@ -145,7 +145,11 @@ async fn survey(observer: &Observer, index: usize) -> Result<(), row_store::Erro
     Ok(())
 }
 
-async fn read_store<T: Send + 'static>(observer: &Observer, storage: Storage, read: fn(&RowStore) -> T) -> Option<T> {
+pub(super) async fn read_store<T: Send + 'static>(
+    observer: &Observer,
+    storage: Storage,
+    read: fn(&RowStore) -> T,
+) -> Option<T> {
     if storage == Storage::Accord {
         return Some(read(&observer.rows));
     }

@@ -46,7 +46,10 @@ pub(crate) fn rows(snapshot: &Snapshot, table: VirtualTable) -> Vec<VirtualRow> 
         }
         VirtualTable::TableSizes => table_sizes(snapshot),
         // The observer answers these without a snapshot.
-        VirtualTable::Sizes(_) | VirtualTable::Snapshots | VirtualTable::RetainedSnapshots => Vec::new(),
+        VirtualTable::Sizes(_)
+        | VirtualTable::IndexBuilds
+        | VirtualTable::Snapshots
+        | VirtualTable::RetainedSnapshots => Vec::new(),
         VirtualTable::Metrics => metrics::samples(snapshot).rows(),
     }
 }

@@ -116,7 +116,7 @@ impl QuorumActor {
         self.parts[index].as_mut()
     }
 
-    /// Like [`Self::part`], but a store is created on first use.
+    /// Like [`Self::part`], but creates the store if it does not exist.
     pub(super) fn created_part(&mut self, index: usize) -> Option<&mut Part> {
         if self.part(index).is_none() {
             self.stores.create(index, self.service.clock.now().mono);
@@ -145,6 +145,9 @@ impl QuorumActor {
         self.stores.slice_policies[self.slice].store(Some(Arc::clone(policy)));
         if let Some(first) = &self.first {
             first.publish(policy);
+            if policy.definitions().tables().next().is_some() {
+                self.created_part(1);
+            }
         }
     }
 
@@ -169,10 +172,14 @@ impl QuorumActor {
         {
             let schema = schema.load_full();
             *known = Some(schema.version);
-            changes.push(Input::Schema(schema));
             if let Some(first) = &self.first {
                 first.drop_tables();
+                // Creating the store takes several syncs, for which the first request would have to wait.
+                if schema.tables().any(|(_, table)| table.storage() == cql_txn::Storage::Quorum) {
+                    self.created_part(0);
+                }
             }
+            changes.push(Input::Schema(schema));
         }
         changes
     }

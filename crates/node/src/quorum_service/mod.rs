@@ -282,6 +282,11 @@ impl QuorumService {
         }
     }
 
+    /// Lets the first worker take a new schema at once.
+    pub(crate) fn on_new_schema(&self) {
+        self.inboxes.wake(0);
+    }
+
     /// Call it once a quorum has confirmed that the node's schema is current.
     pub(crate) fn on_schema_confirmed(&self) {
         self.push(Input::SchemaConfirmed);

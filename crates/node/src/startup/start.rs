@@ -117,7 +117,13 @@ impl Node {
         serve(&threads, Rc::<NodeServices>::clone(&services));
         let clients = base.clients.get_or_init(|| Clients(Rc::clone(&worker.to_ports))).clone();
         let told = clients.clone();
-        base.schema.watch(move || told.schema_changed());
+        let quorum = Rc::downgrade(&services.quorum);
+        base.schema.watch(move || {
+            told.schema_changed();
+            if let Some(quorum) = quorum.upgrade() {
+                quorum.on_new_schema();
+            }
+        });
         let told = clients.clone();
         services.quorum.on_new_policy(move || told.schema_changed());
         let mut tasks = base.tasks(&services, unclaimed.durable_rx.clone());

@@ -323,6 +323,11 @@ impl RowStore {
         self.shared.tree.current().summary.tables.clone()
     }
 
+    /// The [`crate::StoredIndex::percent`] of each index whose build has begun.
+    pub fn index_progress(&self) -> BTreeMap<TableId, u8> {
+        self.shared.tree.current().summary.indexes.iter().map(|(id, index)| (*id, index.percent())).collect()
+    }
+
     /// The live data of one table.
     pub fn table_size(&self, table: TableId) -> TableSize {
         self.shared.tree.current().summary.tables.get(&table).copied().unwrap_or_default()
