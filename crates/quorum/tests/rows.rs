@@ -354,6 +354,14 @@ fn with_large_row(size: usize) -> (Cluster, Key, Query) {
 }
 
 #[test]
+fn an_aggregate_asks_for_more_rows_than_a_default_page_in_one_query() {
+    let mut cluster = Cluster::new(ClusterVersion::LATEST, None);
+    let Bound { keys, body, .. } = cluster.bind("SELECT sum(v) FROM w WHERE p = 1");
+    let Ok(RunStep::Read(queries)) = Run::new(body, keys, cluster.time(0), 0).step() else { panic!("it reads") };
+    assert_eq!(Vec::from_iter(queries.iter().map(|(_, query)| query.limit)), [8192]);
+}
+
+#[test]
 fn a_large_read_waits_for_memory_and_a_small_one_passes_it() {
     let (mut cluster, key, query) = with_large_row(100_000);
     let read = |key: &Key, level| Input::Submit(1, Submission::Read(key.clone(), query.clone(), level));

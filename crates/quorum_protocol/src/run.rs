@@ -19,8 +19,11 @@ use std::collections::BTreeMap;
 /// The most queries of one partition. Each returns up to 1 MiB or [`crate::query::ENTRIES_MAX`] entries.
 const QUERIES_MAX: u32 = 64;
 
-/// The limit of the first query if the plan has none.
-const FIRST_LIMIT: u32 = 1024;
+/// The limit of the first query if the plan has none. Writes may arrive between two queries, so one takes all that it can.
+const FIRST_LIMIT: u32 = crate::query::ENTRIES_MAX as u32;
+
+/// The same on a hardened table. It is part of the format of proofs, whose check derives each query again.
+const FIRST_HARDENED_LIMIT: u32 = 1024;
 
 /// A conditional write follows the writes that it has read if their timestamps are at most this far ahead, in
 /// microseconds. It loses to later ones, as in Cassandra, and so does not pass their timestamps on to other cells.
@@ -246,10 +249,9 @@ impl Run {
                         "the statement reads too many deleted rows of one partition; restrict the clustering key";
                     return Err(Error::new(Class::Invalid, At::NOWHERE, message));
                 }
+                let first = if Storage::is_hardened(key.table) { FIRST_HARDENED_LIMIT } else { FIRST_LIMIT };
                 let rows = match missed.backwards {
-                    Some(_) => {
-                        *wanted.get_or_insert_with(|| by_timestamp::rows_wanted(&self.body).unwrap_or(FIRST_LIMIT))
-                    }
+                    Some(_) => wanted.get_or_insert_with(|| by_timestamp::rows_wanted(&self.body)).unwrap_or(first),
                     None => 0,
                 };
                 let query = known.query_of(missed, rows, &self.wanted);
