@@ -65,6 +65,12 @@ class RegionsTest(OperationsTest):
         wait_until("north serves again", lambda: self.succeeds(3, "SELECT p FROM k.t WHERE p = 1"))
         self.assertEqual(self.cql(3, "SELECT p FROM k.t WHERE p = 1"), ["1"])
 
+        self.assert_fails(2, "name two different regions", "dev", "cut", "east", "east")
+        self.box.run("dev", "cut", "east", "west")
+        status = ("status", "--config=accordd-dev/cluster.toml")
+        wait_until("two nodes lack a link", lambda: self.box.attempt(*status).stdout.count(" 1 of 2 ") == 2)
+        wait_until("west counts as up", lambda: self.outlook()[0] == "losing node 1 or 3 stops writes")
+
         process.terminate()
         self.assertEqual(process.wait(TIMEOUT_S), 0)
         self.assert_fails(1, "no `accordd dev --regions` runs", "dev", "heal")

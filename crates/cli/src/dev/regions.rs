@@ -175,7 +175,10 @@ impl Regions {
         if let Some(name) = std::iter::once(region).chain(other).find(|name| !known.contains(name)) {
             return Err(format!("there is no region {name:?}; the regions are {}", Vec::from_iter(known).join(", ")));
         }
-        if known.len() == 1 || other == Some(region) {
+        if other == Some(region) {
+            return Err(format!("name two different regions, or only {region} to cut it off from all others"));
+        }
+        if known.len() == 1 {
             return Err("there is no other region to cut it off from".to_owned());
         }
         for (inside, _) in self.names.iter().filter(|(_, name)| *name == region) {

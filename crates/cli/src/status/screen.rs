@@ -3,6 +3,7 @@
 use super::Report;
 use super::query::{Metrics, ModeChange, NodeStatus, ViewBuild};
 use node::identities::{NOTICE_SECONDS, unix_seconds};
+use node::verdict::Condition;
 use std::fmt::Write;
 
 /// Length in seconds of the window of the last-minute counters.
@@ -154,7 +155,9 @@ fn holdings(node: &NodeStatus) -> String {
     let start = format!("{:>4}  {:<22}", node.id, node.address);
     let Some(figures) = &node.figures else { return start };
     let of = |bytes, max| format!("{}/{}", size(bytes), size(max));
-    let connected = node.peers.iter().filter(|peer| peer.connected).count();
+    // A connection stays open for a while after its packets have stopped.
+    let is_silent = |id| node.problems.iter().any(|of| of.is(Condition::NodeDown) && of.node == Some(id));
+    let connected = node.peers.iter().filter(|peer| peer.connected && !is_silent(peer.id)).count();
     let links = format!("{connected} of {}", node.peers.len());
     format!(
         "{start} {:>19} {:>9} {:>8} {:>8} {:>19} {:>9}  {links:<8}  {}",

@@ -39,7 +39,18 @@ pub(super) fn own(snapshot: &Snapshot) -> Observed {
 
 /// The input, from the `answers` of all members.
 pub(super) fn members(sources: &Sources, answers: &BTreeMap<NodeId, Value>) -> Vec<Observed> {
-    answers.iter().map(|(node, answer)| observed(sources, *node, &answer["report"])).collect()
+    let mut nodes = Vec::from_iter(answers.iter().map(|(node, answer)| observed(sources, *node, &answer["report"])));
+    let reports_down =
+        |node: &Observed, id| node.problems.iter().any(|of| of.is(Condition::NodeDown) && of.node == Some(id));
+    let has_verdict = |node: &&Observed| node.ready && answers[&NodeId(node.id)]["report"]["observed"].is_object();
+    let witnesses = Vec::from_iter(nodes.iter().filter(has_verdict).cloned());
+    for silent in nodes.iter_mut().filter(|node| !node.up) {
+        // If some members miss it and others do not, only links are cut.
+        let missing = witnesses.iter().filter(|witness| reports_down(witness, silent.id)).count();
+        silent.up = 0 < missing && missing < witnesses.len();
+        silent.ready = silent.up;
+    }
+    nodes
 }
 
 /// The problems that `nodes` report. The page has another place for why its `own` node is not ready.
