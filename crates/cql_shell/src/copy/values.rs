@@ -99,7 +99,12 @@ fn number(ty: &Type, text: &str) -> Parsed {
         return Err(match text.trim_start_matches(['-', '+']) {
             _ if !has_digit(text) => "; if it marks a missing value, set NULL to it",
             rest if rest.bytes().all(|byte| byte.is_ascii_digit()) => ": it is out of range",
-            rest if rest.contains(char::is_alphabetic) => "",
+            rest if rest.contains(|letter: char| {
+                !letter.is_ascii_digit() && !letter.is_whitespace() && !".,'’_".contains(letter)
+            }) =>
+            {
+                ""
+            }
             _ => "; if it has separators, set DECIMALSEP and THOUSANDSSEP",
         });
     };
