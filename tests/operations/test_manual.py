@@ -26,7 +26,7 @@ SHORT_DEMO = "--duration=300ms --customers=20 --clients=2"
 # As `wc -w` counts them.
 PERFORMANCE_WORDS_MAX = 3000
 MANUAL_WORDS_MAX = 85_000
-MARKDOWN_WORDS_MAX = 107_000
+MARKDOWN_WORDS_MAX = 100_000
 
 
 def manual_text() -> str:

@@ -1,5 +1,5 @@
 //! What a small, short and busy run would never meet: the ends of pages and retentions, idle stretches and long stalls.
-//! These runs also have the failure detector, and the others stand for clusters that are too old for it.
+//! Only these runs have the failure detector, so that the others test the timeouts without its help.
 //!
 //! They are drawn last and from a random stream of their own. Without them, a seed has the same options otherwise.
 
