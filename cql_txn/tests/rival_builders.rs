@@ -109,3 +109,35 @@ fn each_further_builder_waits_only_for_a_first_report_of_the_one_before() {
     };
     assert_eq!([1, 2, 3].map(takes_over_at), [Some(15), Some(22), Some(29)]);
 }
+
+/// How long a builder pauses after its first batch, if that takes `elapsed` while clients get `requests` answers.
+fn pause_after_batch(rate: u64, elapsed: Micros, requests: u64) -> Micros {
+    let mut world = with_announced_view();
+    let mut builder = Builder::new(rate);
+    builder.set_requests(1000);
+    loop {
+        let result = match builder.poll(Micros(0), &world.schema(), &|_, _, _| true).expect("a task") {
+            BuildTask::List(list, body) => world.list(&list, body.as_ref()),
+            BuildTask::Transact(bound) if CqlSemantics.is_bulk(&bound.body) => {
+                builder.set_requests(1000 + requests);
+                builder.on_result(elapsed, TaskResult::Executed(world.run_body(&bound.keys, &bound.body)));
+                break;
+            }
+            BuildTask::Transact(bound) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),
+        };
+        builder.on_result(Micros(0), result);
+    }
+    let resume_at = builder.resume_at();
+    assert!(builder.poll(resume_at - Micros(1), &world.schema(), &|_, _, _| true).is_none());
+    assert!(builder.poll(resume_at, &world.schema(), &|_, _, _| true).is_some());
+    resume_at - elapsed
+}
+
+#[test]
+fn a_build_pauses_only_for_clients_and_for_its_rate() {
+    let ms = Micros::from_millis;
+    let rate = 32 << 20;
+    assert_eq!([0, 4, 1000].map(|requests| pause_after_batch(rate, ms(5), requests)), [ms(0), ms(2), ms(15)]);
+    assert_eq!(pause_after_batch(rate, ms(200), 1000), ms(30), "a task that waits for distant replicas");
+    assert!(pause_after_batch(10, ms(5), 0) > ms(1000));
+}

@@ -42,6 +42,13 @@ const RELEASE_DELAY: Micros = Micros::from_secs(5);
 /// By then the writes that were bound before a column was dropped have ended.
 const ERASE_DELAY: Micros = Micros::from_secs(60);
 
+/// Each request of a client that ends during a task delays the next task by this long, so that an idle node never pauses.
+const YIELD_PER_REQUEST: Micros = Micros::from_millis(2);
+/// That pause is at most this many times the task's own time. The fixed limit is for distant replicas, where a task
+/// mostly waits.
+const YIELD_FACTOR_MAX: u64 = 3;
+const YIELD_MAX: Micros = Micros::from_millis(60);
+
 /// How long a builder waits for the one of the lowest rank: to report on a copy, and to take any other step.
 const COPY_TIMEOUT: Micros = Micros(3 * REPORT_PERIOD.0);
 const STEP_TIMEOUT: Micros = Micros::from_secs(2);
@@ -164,7 +171,10 @@ pub struct Builder {
     last: (AssignmentId, Purpose),
     /// When it was last polled, and so when the task in flight began.
     polled_at: Micros,
+    /// No copy or job goes on before this time.
     resume_at: Micros,
+    /// See [`Self::set_requests`]: the count when the task in flight began, and the latest.
+    requests: (u64, u64),
     /// See [`Self::set_batches_ended`].
     batches_ended: u64,
     job_rights: JobRights,
@@ -210,6 +220,7 @@ impl Builder {
             seen_version: 0,
             last: Default::default(),
             resume_at: Micros(0),
+            requests: (0, 0),
             batches_ended: u64::MAX,
             job_rights: JobRights::None,
             cluster_version: ClusterVersion::LATEST,
@@ -233,6 +244,17 @@ impl Builder {
     /// Sets the active cluster version. Only from version 7 on does a copy read ahead, and leave the caches as they are.
     pub fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cluster_version = version;
+    }
+
+    /// Sets how many requests of clients the node has answered so far. Copies and jobs yield to those that end between a
+    /// poll and its result.
+    pub fn set_requests(&mut self, count: u64) {
+        self.requests.1 = count;
+    }
+
+    /// When the pause of the copies and jobs ends.
+    pub fn resume_at(&self) -> Micros {
+        self.resume_at
     }
 
     /// Lets it run jobs, or stops that.
@@ -329,6 +351,7 @@ impl Builder {
     ) -> Option<BuildTask> {
         self.list_assignments(now, schema);
         self.polled_at = now;
+        self.requests.0 = self.requests.1;
         if schema.version < self.seen_version {
             return None;
         }
@@ -424,7 +447,10 @@ impl Builder {
             }
         } else if let Some((bytes, period)) = assignment.on_work_result(result) {
             assignment.due = self.polled_at + period;
-            self.resume_at = now + Micros((bytes as u64).saturating_mul(1_000_000) / self.rate);
+            let at_rate = Micros((bytes as u64).saturating_mul(1_000_000) / self.rate);
+            let requested = Micros(self.requests.1.saturating_sub(self.requests.0).saturating_mul(YIELD_PER_REQUEST.0));
+            let yielded = requested.min(Micros((now - self.polled_at).0 * YIELD_FACTOR_MAX)).min(YIELD_MAX);
+            self.resume_at = (self.polled_at + at_rate).max(now + yielded);
         }
     }
 }

@@ -39,6 +39,10 @@ pub(crate) async fn run_builder(views: Views) {
 async fn drive(views: &Views, mut builder: Builder) {
     builder.set_batches_ended(0);
     let now = || views.view.time.now().mono;
+    let requests = || {
+        let answers = views.worker.port.statistics().answers();
+        answers.succeeded + answers.failed
+    };
     let mut report_at = None;
     loop {
         if let Some(version) = builder.awaited_batches()
@@ -70,12 +74,17 @@ async fn drive(views: &Views, mut builder: Builder) {
         let rank = able().position(|(id, _)| *id == views.view.node);
         let builds = rank.is_some() && views.topology.reaches_quorum() && !views.worker.is_stopping();
         builder.set_rank(rank.unwrap_or_default());
+        builder.set_requests(requests());
         match if builds { builder.poll(now(), &views.schema.current(), &is_enforced) } else { None } {
             Some(task) => {
                 let result = perform(&views.worker, task).await.unwrap_or(TaskResult::Failed);
+                builder.set_requests(requests());
                 builder.on_result(now(), result);
             }
-            None if builds && builder.is_busy() => sleep(BUSY_POLL).await,
+            None if builds && builder.is_busy() => {
+                let pause = builder.resume_at().0.checked_sub(now().0).map(Duration::from_micros);
+                sleep(pause.unwrap_or(BUSY_POLL).min(BUSY_POLL)).await;
+            }
             // Writes may wait for the fence of a new schema.
             None => drop(timeout(IDLE_POLL, views.schema.published.notified()).await),
         }

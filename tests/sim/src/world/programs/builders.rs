@@ -90,6 +90,7 @@ impl World<'_> {
                 )
         };
         process.builder.set_rank(rank);
+        process.builder.set_requests(self.ghost.commits.len() as u64);
         // A node learns of a new cluster version later than others, so both kinds of copy can meet.
         let is_behind = builders.rival == Some(node);
         process.builder.set_cluster_version(if is_behind { ClusterVersion::FLOOR } else { ClusterVersion::LATEST });
@@ -148,6 +149,7 @@ impl World<'_> {
             }
         }
         process.task = None;
+        process.builder.set_requests(self.ghost.commits.len() as u64);
         process.builder.on_result(self.nodes[node.0 as usize - 1].now(self.time).mono, result);
     }
 }
