@@ -23,6 +23,7 @@ pub mod contention;
 mod driver;
 mod duplicates;
 mod fetch;
+mod fill;
 mod guesser;
 pub(crate) mod job;
 mod maintain;
@@ -69,7 +70,7 @@ const QUICK_USES_MAX: usize = 160;
 pub(crate) const LAYOUT_2: u8 = 2;
 
 /// The classes of a body: it may share keys with the other members of a bundle, or from cluster version 7 is a step of
-/// a build. With 0 it has keys of its own.
+/// a build or a job. With 0 it has keys of its own.
 const SHARES_KEYS: u8 = 1;
 const BULK: u8 = 2;
 
@@ -90,13 +91,16 @@ pub struct Program {
 
 /// What a replica needs to vote and to read.
 #[derive(Serialize, Deserialize)]
-struct Head<Fetches = (Key, Vec<Fetch>)> {
+struct Head<K = Key, Fetches = Vec<Fetch>> {
     /// The tables that the program may write, each with the generation that it knows.
     generations: Vec<(TableId, u32)>,
     once: Option<Once>,
     native: Option<Blob>,
     /// The keys with rows to fetch, sorted.
-    fetches: Vec<Fetches>,
+    fetches: Vec<(K, Fetches)>,
+    /// In a [`BULK`] body, the tables whose keys all have the same fetches. Those keys are not in `fetches`.
+    #[serde(default = "Vec::new", skip_serializing_if = "Vec::is_empty")]
+    by_table: Vec<(TableId, Fetches)>,
 }
 
 /// What only the execution needs.
@@ -124,7 +128,7 @@ pub(crate) enum Step {
     Statement(Statement),
     /// A transaction of the batch log with these keys. Its replicas read for it as they would without the program.
     Native(Vec<Key>),
-    /// Copies these rows of a base table into its views.
+    /// Copies the fetched rows of a base table into its views. Only replicas before cluster version 7 need their list.
     Fill(Vec<(Key, fetch::Rows)>),
     /// Copies a [`fetch::Piece`] of the row with this name into its view.
     FillPiece(Key, Bytes, CellPosition),
@@ -232,7 +236,9 @@ impl Program {
         }
         invariant!(self.work.commits || self.once.is_none(), "only a write has a request id");
         paranoid!(keys.is_sorted(), "replicas search the keys");
-        let fetches = footprint.iter().filter(|(_, fetches)| !fetches.is_empty());
+        let by_table = if self.is_bulk { fetch::by_table(footprint) } else { Vec::new() };
+        let is_listed = |key: &Key| by_table.iter().all(|(table, _)| *table != key.table);
+        let fetches = Vec::from_iter(footprint.iter().filter(|(key, fetches)| !fetches.is_empty() && is_listed(key)));
         let head = Head {
             generations: if self.work.commits {
                 self.work.views_and_images.generations().collect()
@@ -241,7 +247,8 @@ impl Program {
             },
             once: self.once,
             native: self.native.clone(),
-            fetches: Vec::from_iter(fetches),
+            fetches,
+            by_table,
         };
         let mut bytes = Vec::with_capacity(self.bytes() + 256);
         let shares_keys = may_share && footprint.values().flatten().all(Fetch::is_small);

@@ -2,8 +2,8 @@
 
 use crate::world::World;
 use cql_txn::program::{BuildTask, Builder, JobRights, TaskResult};
-use cql_txn::{Job, JobState};
-use protocol::Micros;
+use cql_txn::{CqlSemantics, Job, JobState};
+use protocol::{Micros, Semantics};
 
 const TABLE: &str = "CREATE TABLE t (p int, c int, a int, b text, PRIMARY KEY (p, c))";
 
@@ -77,6 +77,44 @@ fn each_row_has_one_turn_under_rival_builders_and_lost_answers() {
         assert_eq!(world.rows_of(&format!("SELECT a FROM t WHERE p = {p}")).concat(), expected);
     }
     assert_eq!(job(&world, "j").progress.changed, 820);
+}
+
+#[test]
+fn a_job_passes_over_the_partitions_that_need_no_change() {
+    for (table, columns, rest) in [
+        ("CREATE TABLE t (p int PRIMARY KEY, a int)", "p, a", ""),
+        ("CREATE TABLE t (p int, c int, s int STATIC, a int, PRIMARY KEY (p, c))", "p, a, c", ", 1"),
+    ] {
+        let mut world = World::with(table, &[]);
+        for p in 0..1000 {
+            world.ok(&format!("INSERT INTO t ({columns}) VALUES ({p}, {}{rest})", p % 100));
+        }
+        world.ok("CREATE JOB j AS UPDATE t SET a += 1000 WHERE a = 7");
+        let mut builder = Builder::new(u64::MAX);
+        builder.set_job_rights(JobRights::Unchecked);
+        let mut keys = 0;
+        for turn in 0.. {
+            let now = Micros::from_secs(turn);
+            let result = match builder.poll(now, &world.schema(), &|_, _, _| true) {
+                None => break,
+                Some(BuildTask::List(list, body)) => {
+                    let listed = world.list(&list, body.as_ref());
+                    world.ok(&format!("INSERT INTO t ({columns}) VALUES (107, 8{rest})"));
+                    listed
+                }
+                Some(BuildTask::Transact(bound)) => {
+                    keys += if CqlSemantics.is_bulk(&bound.body) { bound.keys.len() } else { 0 };
+                    let result = world.run_body(&bound.keys, &bound.body);
+                    if turn % 4 == 3 { TaskResult::Failed } else { TaskResult::Executed(result) }
+                }
+            };
+            builder.on_result(now, result);
+        }
+        let done = job(&world, "j");
+        assert_eq!((done.state, done.progress.read, done.progress.changed), (JobState::Done, 1000, 9));
+        assert_eq!(world.rows_of("SELECT a FROM t WHERE p IN (7, 8, 107)").concat(), ["1007", "8", "8"]);
+        assert!((10..100).contains(&keys), "its batches have had {keys} keys");
+    }
 }
 
 #[test]

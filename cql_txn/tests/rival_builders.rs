@@ -60,6 +60,30 @@ fn a_build_scouts_narrow_partitions_while_it_lists_them_and_fills_no_cache() {
     assert_eq!([7, 8].map(|g| world.rows_of(&format!("SELECT p FROM by_g WHERE g = {g}")).len()), [98, 1]);
 }
 
+#[test]
+fn a_value_that_moves_while_the_rows_are_read_ahead_is_no_duplicate() {
+    let mut world = World::with("CREATE TABLE t (p int PRIMARY KEY, u int)", &[]);
+    world.ok("INSERT INTO t (p, u) VALUES (1, 7)");
+    world.ok("INSERT INTO t (p, u) VALUES (2, 8)");
+    world.ok("CREATE UNIQUE INDEX by_u ON t (u)");
+    let mut builder = Builder::new(u64::MAX);
+    while let Some(task) = builder.poll(Micros(0), &world.schema(), &|_, _, _| true) {
+        let result = match task {
+            BuildTask::List(list, body) => {
+                let TaskResult::Listed(mut read) = world.list(&list, body.as_ref()) else { unreachable!() };
+                world.ok("BEGIN BATCH UPDATE t SET u = 8 WHERE p = 1; UPDATE t SET u = 7 WHERE p = 2; APPLY BATCH");
+                let TaskResult::Listed(mut later) = world.list(&list, body.as_ref()) else { unreachable!() };
+                read.parts[1] = later.parts.remove(1);
+                TaskResult::Listed(read)
+            }
+            BuildTask::Transact(bound) => TaskResult::Executed(world.run_body(&bound.keys, &bound.body)),
+        };
+        builder.on_result(Micros(0), result);
+    }
+    assert!(world.schema().tables().all(|(_, table)| table.build() == Build::Done));
+    assert_eq!(world.rows_of("SELECT p FROM t WHERE u = 7"), [["2"]]);
+}
+
 /// A table with one row, and its view `by_g`.
 fn with_announced_view() -> World {
     let mut world = World::new();
@@ -137,7 +161,7 @@ fn pause_after_batch(rate: u64, elapsed: Micros, requests: u64) -> Micros {
 fn a_build_pauses_only_for_clients_and_for_its_rate() {
     let ms = Micros::from_millis;
     let rate = 32 << 20;
-    assert_eq!([0, 4, 1000].map(|requests| pause_after_batch(rate, ms(5), requests)), [ms(0), ms(2), ms(15)]);
-    assert_eq!(pause_after_batch(rate, ms(200), 1000), ms(30), "a task that waits for distant replicas");
+    assert_eq!([0, 4, 1000].map(|requests| pause_after_batch(rate, ms(5), requests)), [ms(0), ms(8), ms(15)]);
+    assert_eq!(pause_after_batch(rate, ms(200), 1000), ms(60), "a task that waits for distant replicas");
     assert!(pause_after_batch(10, ms(5), 0) > ms(1000));
 }

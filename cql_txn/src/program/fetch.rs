@@ -13,16 +13,16 @@ use crate::plan::RETAINED_MAX;
 use crate::row::image::CellPosition;
 use crate::row::{Header, Row, Selection, Write, captured, clustering_of, seconds_of};
 use crate::{Allowance, BodyKind, CqlSemantics};
-use cql_value::encoding::{put_bytes, put_nullable};
+use cql_value::encoding::{Reader, put_bytes, put_nullable};
 use protocol::message::ReadOk;
 use protocol::{
     Blob, Bytes, HEADER, Key, KeyReader, PartitionReader, RangeReader, SOLE_ENTRY, Semantics, SizeLimits, Span,
-    Timestamp,
+    TableId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) const READ: u8 = 1;
+const READ: u8 = 1;
 const UNREADABLE: u8 = 0;
 /// A fetch of more rows would delay the other members of a bundle.
 const SMALL_ROWS_MAX: u32 = 16;
@@ -146,8 +146,27 @@ impl Fetch {
 
 impl Head {
     pub(super) fn fetches_of(&self, key: &Key) -> Option<&[Fetch]> {
+        if let Some((_, fetches)) = self.by_table.iter().find(|(table, _)| *table == key.table) {
+            return Some(fetches);
+        }
         self.fetches.binary_search_by(|(other, _)| other.cmp(key)).ok().map(|index| &self.fetches[index].1[..])
     }
+}
+
+/// The tables that have several keys in `footprint`, all with the same fetches.
+pub(super) fn by_table(footprint: &Footprint) -> Vec<(TableId, &BTreeSet<Fetch>)> {
+    let mut tables: BTreeMap<TableId, Vec<&BTreeSet<Fetch>>> = BTreeMap::new();
+    for (key, fetches) in footprint {
+        tables.entry(key.table).or_default().push(fetches);
+    }
+    tables.retain(|_, all| all.len() > 1 && !all[0].is_empty() && all.iter().all(|fetches| *fetches == all[0]));
+    tables.into_iter().map(|(table, all)| (table, all[0])).collect()
+}
+
+/// Splits the data of one key into its rows, as a write, and what follows them.
+pub(super) fn open_data(data: &[u8]) -> Option<(&[u8], Reader<'_>)> {
+    let mut from = Reader(data.strip_prefix(&[READ])?);
+    Some((from.bytes()?, from))
 }
 
 /// See [`Semantics::reader`].

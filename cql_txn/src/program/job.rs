@@ -3,9 +3,13 @@
 //! The cursor is a row that every batch reads and writes. A batch names the number of batches before it, and writes
 //! nothing unless the cursor has that number. So no row has two turns, however many nodes run the job, and however late
 //! a batch commits whose outcome was unknown. A job ends with a batch too, so that none can follow its end.
+//!
+//! A batch *passes over* a partition if a read since the job's start has shown that none of its rows needs a change. That
+//! read is linearizable, so it counts as their turn. The batch only adds those rows to the job's progress.
 
 mod action;
 
+pub(super) use action::Sieve;
 pub(crate) use action::{Action, Inheritance};
 
 use super::fetch::{Fetch, Footprint, Rows};
@@ -62,8 +66,17 @@ pub(crate) struct Batch {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum BatchWork {
     /// Handles these partitions in order. It ends early with one that has as many rows as its limit.
-    Rows(Vec<(Key, Rows)>, Box<Action>),
+    Rows(Vec<Visit>, Box<Action>),
     End(End),
+}
+
+/// The rows of one partition in a batch.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Visit {
+    pub(super) key: Key,
+    pub(super) rows: Rows,
+    /// The number of rows in the partitions that the batch passes over just before this one.
+    pub(super) passed: u32,
 }
 
 /// The result of a batch.

@@ -3,21 +3,17 @@
 mod abridged;
 mod selective;
 
-use super::fetch::{Fetch, Rows};
-use super::view_row::{BaseRow, ViewRow};
+use super::fetch::Fetch;
+use super::view_row::{BaseRow, ViewRow, bytes_of};
 use super::views_and_images::{Base, View, ViewsAndImages};
 use super::working_set::WorkingSet;
 use super::{Statement, unique};
 use crate::row::image::{deleted_spans, written_columns};
 use crate::row::{RowWrite, Write, clustering_of};
 use crate::semantics::size::{self, Failure};
-use cql_schema::QUOTED_DUPLICATES;
-use cql_value::error::{At, Error};
+use cql_value::error::Error;
 use protocol::{Bytes, Entry, HEADER, Key, SOLE_ENTRY};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// How many duplicates a failed build names.
-const LISTED_MAX: usize = 5;
+use std::collections::BTreeMap;
 
 /// The changes of one step to the views.
 pub(super) struct Maintenance<'m> {
@@ -70,34 +66,6 @@ impl<'m> Maintenance<'m> {
         let Some((index, key)) = self.finish()?.into_iter().next() else { return Ok(()) };
         let base = views_and_images.base_of(index).map(|(id, _)| id);
         Err(unique::duplicate(index, &key, base.zip(statement)).into())
-    }
-
-    /// Adds the stored `rows` to the views. Fails with some of the values that a unique index has twice.
-    pub(super) fn fill(mut self, rows: &[(Key, Rows)]) -> Result<u64, Failure> {
-        let mut count = 0;
-        for (key, rows) in rows {
-            let Some(base) = self.views_and_images.of_table(key.table) else { continue };
-            for name in self.working_set.need_rows(key, &rows.span(), &base.filling()).0 {
-                let Some(row) =
-                    BaseRow::of(base, key, self.working_set.row(key, &name)?, self.working_set.is_selective)?
-                else {
-                    continue;
-                };
-                count += u64::from(row.exists());
-                for view in &base.views {
-                    // If the key has changed since the guess, the writer has added the row. So no build waits for a hot row.
-                    if let Some(new) = row.in_view(view)?.filter(|(key, _)| self.working_set.is_declared(key)) {
-                        self.add(view, new)?;
-                    }
-                }
-            }
-        }
-        let duplicates = BTreeSet::from_iter(self.finish()?.iter().map(|(view, key)| unique::shown(view, key)));
-        if duplicates.is_empty() {
-            return Ok(count);
-        }
-        let listed = Vec::from_iter(duplicates.into_iter().take(LISTED_MAX)).join(", ");
-        Err(Error::invalid(At::NOWHERE, format!("{QUOTED_DUPLICATES}: {listed}")).into())
     }
 
     fn write(&mut self, key: &Key, write: Bytes) -> Result<(), Failure> {
@@ -163,14 +131,11 @@ impl<'m> Maintenance<'m> {
 
     /// Whether the entry of a unique index belongs to another row than the one that `claim` names.
     fn is_taken(&mut self, (key, claim): &ViewRow) -> Result<bool, Error> {
-        let differs = |entry: &RowWrite| {
-            entry.live && !entry.cells.iter().map(|cell| &cell.value).eq(claim.cells.iter().map(|cell| &cell.value))
-        };
         if let Some(changed) = self.changes.get(key).and_then(|rows| rows.values().next()) {
-            return Ok(differs(changed));
+            return Ok(unique::names_another_row(changed, claim));
         }
         self.working_set.need(key, Fetch::Row(Bytes::copy_of(SOLE_ENTRY)), false);
-        Ok(differs(&self.working_set.row(key, SOLE_ENTRY)?))
+        Ok(unique::names_another_row(&self.working_set.row(key, SOLE_ENTRY)?, claim))
     }
 
     fn remove(&mut self, view: &View, old: ViewRow) -> Result<(), Failure> {
@@ -197,8 +162,7 @@ impl<'m> Maintenance<'m> {
             self.working_set.declare(&new.0, None);
             return Ok(());
         }
-        let cells = new.1.cells.iter().map(|cell| size_of::<u64>() + cell.value.as_ref().map_or(0, Vec::len));
-        self.bytes += new.0.partition.len() + new.1.clustering.len() + cells.sum::<usize>();
+        self.bytes += bytes_of(&new);
         self.additions.push((view, new));
         size::check(self.bytes)
     }

@@ -4,7 +4,7 @@ use super::fetch::Fetch;
 use super::job::Action;
 use super::maintain::Maintenance;
 use super::working_set::WorkingSet;
-use super::{Head, Step, Work, conflict, damaged};
+use super::{Head, Step, Work, conflict, damaged, fill};
 use crate::allowance::{self, Allowance};
 use crate::row::captured;
 use crate::semantics::size::{self, Failure};
@@ -56,10 +56,8 @@ impl<'r> Run<'r> {
                 (step::run(statement, views_and_images, &mut self.working_set, is_read_later)?, statement.digest)
             }
             Step::Native(keys) => (self.run_native(keys)?, None),
-            Step::Fill(rows) => {
-                let count = Maintenance::new(views_and_images, &mut self.working_set, is_read_later).fill(rows)?;
-                return column_of([&count.to_be_bytes()[..]].into_iter());
-            }
+            // It is the only step of its program, which needs no run.
+            Step::Fill(_) => return Err(damaged().into()),
             Step::Job(batch) => {
                 self.is_captured &= !batch.action().is_some_and(Action::bypasses_feed);
                 return column_of([&batch.run(views_and_images, &mut self.working_set)?[..]].into_iter());
@@ -102,7 +100,7 @@ impl<'r> Run<'r> {
 }
 
 /// A result with one column.
-fn column_of<'v>(values: impl ExactSizeIterator<Item = &'v [u8]>) -> Result<Blob, Failure> {
+pub(super) fn column_of<'v>(values: impl ExactSizeIterator<Item = &'v [u8]>) -> Result<Blob, Failure> {
     let mut out = result::begin(&[]);
     result::put_rows_head(&mut out, 1, values.len());
     for value in values {
@@ -114,6 +112,9 @@ fn column_of<'v>(values: impl ExactSizeIterator<Item = &'v [u8]>) -> Result<Blob
 fn outcome(head: &Head, work: &Work, at: Timestamp, data: &[(Key, Bytes)]) -> Result<Execution, Failure> {
     if work.steps.is_empty() {
         return Ok(Execution { writes: Vec::new(), result: column_of(data.iter().map(|(_, data)| &**data))? });
+    }
+    if work.commits && matches!(work.steps[..], [Step::Fill(_)]) {
+        return fill::execute(work, at, data);
     }
     let mut working_set = WorkingSet::new(at);
     for (key, data) in data {

@@ -6,6 +6,7 @@
 use super::Statement;
 use super::views_and_images::View;
 use crate::plan::{Op, Plan, PlanWrite, Value};
+use crate::row::RowWrite;
 use crate::template::KEY_MAX;
 use cql_value::encoding::Reader;
 use cql_value::error::{At, Error};
@@ -55,6 +56,11 @@ fn compared(analyzer: Analyzer, value: &[u8]) -> Cow<'_, [u8]> {
     }
     let folded = String::from_utf8_lossy(&text).replace('ς', "σ");
     Cow::Owned(folded.into_bytes())
+}
+
+/// Whether `entry` of a unique index belongs to another row than the one that `claim` names.
+pub(super) fn names_another_row(entry: &RowWrite, claim: &RowWrite) -> bool {
+    entry.live && !entry.cells.iter().map(|cell| &cell.value).eq(claim.cells.iter().map(|cell| &cell.value))
 }
 
 /// `None` if the key is a hash.

@@ -19,6 +19,12 @@ use std::borrow::Cow;
 /// A row of a view, and its partition.
 pub(super) type ViewRow = (Key, RowWrite);
 
+/// A lower bound of the size of the write that adds a row.
+pub(super) fn bytes_of((key, row): &ViewRow) -> usize {
+    let cells = row.cells.iter().map(|cell| size_of::<u64>() + cell.value.as_ref().map_or(0, Vec::len));
+    key.partition.len() + row.clustering.len() + cells.sum::<usize>()
+}
+
 /// Stands for no expiry where expiries are compared.
 const NEVER: u64 = u64::MAX;
 

@@ -4,7 +4,7 @@
 //! lacking, so one run finds as much of the right footprint as it can. The same holds for a column of which it has only
 //! the outline.
 
-use super::fetch::{Fetch, Footprint, READ, Rows, Scopes, scopes_of};
+use super::fetch::{Fetch, Footprint, Rows, Scopes, open_data, scopes_of};
 use super::{Work, damaged};
 use crate::row::image::{COPIED, flatten, merge_into, version_of};
 use crate::row::{
@@ -13,7 +13,6 @@ use crate::row::{
 use crate::semantics::copy::GUARDS_TABLE;
 use crate::semantics::meter::{LOOKUP, Meter};
 use crate::semantics::size::{self, Failure};
-use cql_value::encoding::Reader;
 use cql_value::error::Error;
 use protocol::{
     Bytes, Entry, HEADER, Key, MemoryPartition, PartitionReader, Span, TableId, Timestamp, invariant, paranoid,
@@ -157,8 +156,8 @@ impl WorkingSet {
         let partition = self.partition(key);
         partition.is_declared = true;
         let Some(fetches) = fetches else { return Some(()) };
-        let mut from = Reader(data.strip_prefix(&[READ])?);
-        let copies = row::entries(from.bytes()?, COPIED)?;
+        let (copies, mut from) = open_data(data)?;
+        let copies = row::entries(copies, COPIED)?;
         if fetches.into_iter().any(Fetch::needs_version_5) {
             partition.has_outlines = true;
             // Several scopes may have different cells of one row. A value wins against its outline, which is empty.
@@ -216,10 +215,6 @@ impl WorkingSet {
     /// Records a [`Fetch::RowImage`]. Returns false if the row is too large for that.
     pub(super) fn need_row_image(&mut self, key: &Key, name: &Bytes) -> bool {
         self.partition(key).need(Fetch::RowImage(name.clone()), &Selection::WHOLE, false) != Some(None)
-    }
-
-    pub(super) fn detail(&self, key: &Key, fetch: &Fetch) -> Option<&Bytes> {
-        self.partitions.get(key)?.fetched.get(fetch.scope())?.1.as_ref()
     }
 
     /// See [`Fetch::Retained`].

@@ -19,6 +19,7 @@ fn assert_programs_are_clean(seeds: u64) {
         "ledger: required value compared",
         "ledger: row of a view compared",
         "ledger: rows of a job that is done",
+        "ledger: rows that a job has left",
         "ledger: table renamed",
         "ledger: table returned",
         "outcome told",

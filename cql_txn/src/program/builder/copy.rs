@@ -3,10 +3,10 @@
 use super::listing::Listing;
 use super::read_ahead::ReadAhead;
 use super::{BuildTask, TaskResult};
-use crate::program::fetch::{Fetch, Footprint, PIECE_BYTES, Rows};
+use crate::program::fetch::{Fetch, Footprint, PIECE_BYTES, Rows, open_data};
 use crate::program::guesser::{Scouted, scouted, working_set_of};
 use crate::program::run::Run;
-use crate::program::{Program, Step, ViewsAndImages, Work, damaged, decode};
+use crate::program::{Program, Step, ViewsAndImages, Work, damaged, decode, fill};
 use crate::row::image::CellPosition;
 use crate::row::{Selection, span_of};
 use crate::{Outcome, Rejection, decode_result, result};
@@ -57,6 +57,16 @@ fn first_rows(start: &Bytes, limit: usize, selection: Selection) -> Fetch {
     Fetch::Rows(Rows { start: start.clone(), end: None, backwards: false, limit: limit as u32 }).only(selection)
 }
 
+/// The step that copies the next piece of the only row in `rows`.
+fn next_piece(piece: &mut (Bytes, CellPosition), key: &Key, rows: &Rows) -> Step {
+    // A range ends just after its last row. That of a table without clustering columns has no end.
+    let name = Bytes::copy_of(rows.end.as_ref().map_or(SOLE_ENTRY, |end| &end[..end.len() - 1]));
+    if piece.0 != name {
+        *piece = (name.clone(), CellPosition::default());
+    }
+    Step::FillPiece(key.clone(), name, piece.1.clone())
+}
+
 impl Copy {
     pub(super) fn after(build: &Build) -> Self {
         let (start, rows) = if let Build::Copying { through, rows } = *build { (through, rows) } else { (None, 0) };
@@ -105,57 +115,66 @@ impl Copy {
         self.may_split = view.view().is_some_and(|view| !view.is_unique());
         let mut views_and_images = ViewsAndImages::of(schema, [(keyspace, base)].into_iter())?;
         views_and_images.keep_view(view.id);
+        let followed = views_and_images.of_table(base.id).ok_or_else(damaged)?;
         let empty = Program { is_bulk, ..Program::default() };
         // A partition with clustering columns is known to end only if it has fewer rows than the limit.
         let least = if base.clustering().is_empty() { 1 } else { 4 };
         let task = match &self.phase {
             Phase::Failed(why) => return Ok(Progress::Reached(Build::Failed(why.clone()))),
             Phase::Scouted(scouted) => {
-                let working_set = working_set_of(scouted, false)?;
                 let mut batch = Vec::new();
-                for ((key, fetches, _), (_, start)) in scouted.iter().zip(&self.listing.pending) {
-                    let last = fetches.first().and_then(|fetch| working_set.detail(key, fetch));
+                for ((key, _, data), (_, start)) in scouted.iter().zip(&self.listing.pending) {
+                    let last = open_data(data).and_then(|(_, mut details)| details.nullable()).ok_or_else(damaged)?;
                     // The write covers exactly the range that the read has seen.
-                    let end = last.map(|last| [&last[..], &[0]].concat().into());
+                    let end = last.map(|last| [last, &[0]].concat().into());
                     batch.push((key.clone(), Rows::all(protocol::Span { start: start.clone(), end })));
                 }
-                self.phase = Phase::Filling(batch.iter().map(|(_, rows)| rows.end.clone()).collect());
-                let work = Work {
-                    steps: vec![self.step(batch)],
+                let ends = batch.iter().map(|(_, rows)| rows.end.clone()).collect();
+                let mut work = Work {
+                    steps: Vec::new(),
                     is_selective: true,
                     is_abridged: false,
-                    views_and_images,
+                    views_and_images: views_and_images.clone(),
                     commits: true,
                     returns_last: true,
                     // Replicas demand this of any write that has a key of a captured table.
                     is_captured: schema.captures(base),
                 };
-                let program = Program { work, ..empty };
-                let mut run = Run::new(&program.work, None, working_set);
-                // The write skips the rows whose keys it lacks, so it must not follow a guess that has stopped halfway.
-                if let Err(failure) = run.step(&program.work.steps[0], false) {
-                    self.phase = Phase::Idle;
-                    self.on_rejected(failure.into_error(SizeLimits::LARGE));
-                    return self.next(schema, keyspace, view, is_bulk);
+                let footprint = if let (Some(piece), [(key, rows)]) = (&mut self.piece, &batch[..]) {
+                    work.steps.push(next_piece(piece, key, rows));
+                    let mut run = Run::new(&work, None, working_set_of(scouted, false)?);
+                    let guess =
+                        run.step(&work.steps[0], false).map_err(|failure| failure.into_error(SizeLimits::LARGE));
+                    guess.map(|_| run.working_set.into_footprint())
+                } else {
+                    let footprint = fill::footprint(followed, &batch, scouted);
+                    work.steps.push(Step::Fill(if is_bulk { Vec::new() } else { batch }));
+                    footprint
+                };
+                match footprint {
+                    Ok(footprint) => {
+                        self.phase = Phase::Filling(ends);
+                        BuildTask::Transact(Program { work, ..empty }.bind(&footprint, false))
+                    }
+                    // The write skips the rows whose keys it lacks, so it must not follow a guess that has stopped halfway.
+                    Err(error) => {
+                        self.phase = Phase::Idle;
+                        self.on_rejected(error);
+                        return self.next(schema, keyspace, view, is_bulk);
+                    }
                 }
-                BuildTask::Transact(program.bind(&run.working_set.into_footprint(), false))
             }
             _ if self.listing.is_complete() => return Ok(Progress::Reached(Build::Done)),
             _ if self.listing.pending.is_empty() => {
-                let group = keyspace.group_of(base);
-                let followed = views_and_images.of_table(base.id).ok_or_else(damaged)?;
                 let first = first_rows(&span_of(&[], None).start, least, followed.filling());
-                let any = Footprint::from([(Key::new(group, base.id, &[0]), [first.clone()].into())]);
-                let whole = Range { group, start: self.start, end: Token(i64::MAX) };
-                let range = self.read_ahead.next_range(whole, base.id, first);
-                self.listing.task(range, base.id, is_bulk.then(|| empty.scout(&any).body))
+                let whole = Range { group: keyspace.group_of(base), start: self.start, end: Token(i64::MAX) };
+                self.read_ahead.task(&self.listing, whole, base.id, is_bulk.then(|| [first].into()))
             }
             _ => {
                 let count = self.batch_rows.div_ceil(least).min(self.listing.pending.len());
                 // The rows that were read ahead serve a batch of few partitions too, unless those are known to be wide.
-                let is_fresh = self.read_ahead.has(&self.listing.pending[0].0) && self.batch_rows >= least;
+                let is_fresh = self.read_ahead.get(&self.listing.pending[0].0).is_some() && self.batch_rows >= least;
                 let limit = if is_fresh { least } else { self.batch_rows / count };
-                let followed = views_and_images.of_table(base.id).ok_or_else(damaged)?;
                 let selection = match self.piece {
                     Some(_) => followed.deciding_for_views(),
                     None => followed.filling(),
@@ -175,17 +194,6 @@ impl Copy {
             }
         };
         Ok(Progress::Task(task))
-    }
-
-    /// The step that copies `batch`, or the next piece of its only row.
-    fn step(&mut self, batch: Vec<(Key, Rows)>) -> Step {
-        let (Some(piece), [(key, rows)]) = (&mut self.piece, &batch[..]) else { return Step::Fill(batch) };
-        // A range ends just after its last row. That of a table without clustering columns has no end.
-        let name = Bytes::copy_of(rows.end.as_ref().map_or(SOLE_ENTRY, |end| &end[..end.len() - 1]));
-        if piece.0 != name {
-            *piece = (name.clone(), CellPosition::default());
-        }
-        Step::FillPiece(key.clone(), name, piece.1.clone())
     }
 
     /// Returns the bytes that the task has copied, or `None` if it has failed.

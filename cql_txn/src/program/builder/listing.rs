@@ -1,13 +1,9 @@
 //! The partitions of a table that a build or a job has yet to handle, in the order of their keys.
 
-use super::BuildTask;
 use crate::row::span_of;
-use protocol::message::{KeysListed, ListKeys};
-use protocol::{Blob, Bytes, Key, Range, TableId};
+use protocol::message::KeysListed;
+use protocol::{Bytes, Key};
 use std::collections::VecDeque;
-
-/// A replica passes over all its keys in memory for each listing, so few large ones cost less.
-const LISTED_KEYS: u32 = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) struct Listing {
@@ -20,12 +16,6 @@ pub(super) struct Listing {
 impl Listing {
     pub(super) fn is_complete(&self) -> bool {
         self.pending.is_empty() && self.has_listed_all
-    }
-
-    /// The task that lists the next partitions.
-    pub(super) fn task(&self, range: Range, table: TableId, body: Option<Blob>) -> BuildTask {
-        let list = ListKeys { range, table, after: self.listed_through.clone(), most: LISTED_KEYS, index: None };
-        BuildTask::List(list, body)
     }
 
     pub(super) fn on_listed(&mut self, listed: KeysListed) {

@@ -1,19 +1,35 @@
-//! Scouts the first rows of the partitions that a build lists, in the same pass over the base table.
+//! Lists the partitions of a build or a job, and scouts their first rows in the same pass over the table.
 //!
-//! The rows may be seconds old when their batch begins. That is safe, because they only decide which keys of the view the
-//! batch declares, and a writer that has changed such a key since has added the row itself.
+//! The rows may be seconds old when their batch begins. That is safe for a build, because they only decide which keys of
+//! the view the batch declares, and a writer that has changed such a key since has added the row itself. For a job, see
+//! [`crate::program::job`].
 
+use super::BuildTask;
+use super::listing::Listing;
+use crate::program::Program;
 use crate::program::fetch::{Fetch, Footprint};
 use crate::program::guesser::Scouted;
 use cql_value::encoding::Reader;
-use protocol::message::{KeysListed, RangeRead};
+use protocol::message::{KeysListed, ListKeys, RangeRead};
 use protocol::{Key, Range, TableId, Token};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A replica passes over all its keys in memory for each listing, so few large ones cost less.
+const LISTED_KEYS: u32 = 16_384;
+
+#[derive(Debug)]
+struct Request {
+    range: Range,
+    /// Whether no range follows it.
+    is_last: bool,
+    table: TableId,
+    fetches: Option<BTreeSet<Fetch>>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
     /// The last request.
-    asked: Option<(Range, TableId, Fetch)>,
+    asked: Option<Request>,
     /// What it has returned for each partition, until a batch takes that.
     data: BTreeMap<Key, Vec<u8>>,
     /// The token up to which the partitions are listed.
@@ -23,20 +39,32 @@ pub(super) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// The next part of `whole` to list, with `fetch` for each partition.
-    pub(super) fn next_range(&mut self, whole: Range, table: TableId, fetch: Fetch) -> Range {
-        let start = self.reached.or(whole.start);
-        let end =
-            start.zip(self.width).map_or(whole.end, |(start, width)| Token(start.0.saturating_add_unsigned(width)));
-        let range = Range { start, end, ..whole };
-        self.asked = Some((range, table, fetch));
-        range
+    /// The task that lists the next part of `whole`, and performs any `fetches` on each partition.
+    pub(super) fn task(
+        &mut self,
+        listing: &Listing,
+        whole: Range,
+        table: TableId,
+        fetches: Option<BTreeSet<Fetch>>,
+    ) -> BuildTask {
+        let after = listing.listed_through.clone();
+        // Another node may have taken a job further.
+        let passed = after.as_ref().and_then(|key| key.routing.token.0.checked_sub(1)).map(Token);
+        let start = self.reached.max(passed).max(whole.start);
+        let narrowed = start.zip(self.width).map(|(start, width)| Token(start.0.saturating_add_unsigned(width)));
+        let range = Range { start, end: narrowed.unwrap_or(whole.end).min(whole.end), ..whole };
+        let body = fetches.clone().map(|fetches| {
+            let any = Footprint::from([(Key::new(whole.group, table, &[0]), fetches)]);
+            Program { is_bulk: true, ..Program::default() }.scout(&any).body
+        });
+        self.data.clear();
+        self.asked = Some(Request { range, is_last: range.end == whole.end, table, fetches });
+        BuildTask::List(ListKeys { range, table, after, most: LISTED_KEYS, index: None }, body)
     }
 
     /// Keeps the data of `read`, and returns its keys; `None` if it cannot be decoded.
     pub(super) fn on_read(&mut self, read: RangeRead) -> Option<KeysListed> {
-        let (range, table, _) = *self.asked.as_ref()?;
-        self.data.clear();
+        let Request { range, is_last, table, .. } = *self.asked.as_ref()?;
         let mut keys = Vec::new();
         for part in read.parts {
             let Some(data) = part.data else {
@@ -51,7 +79,7 @@ impl ReadAhead {
             }
         }
         // The next listing starts after the last key, which must be where this one has ended.
-        let is_all = read.through.is_none() && range.end == Token(i64::MAX);
+        let is_all = read.through.is_none() && is_last;
         let end = read.through.as_ref().map_or(range.end, |last| last.routing.token);
         keys.extend(read.through.clone().filter(|last| keys.last() != Some(last)));
         let covered = end.0.abs_diff(range.start.map_or(i64::MIN, |start| start.0));
@@ -61,16 +89,22 @@ impl ReadAhead {
         Some(KeysListed { keys, is_all })
     }
 
-    pub(super) fn has(&self, key: &Key) -> bool {
-        self.data.contains_key(key)
+    /// The fetches that it has performed on a partition, with their data.
+    pub(super) fn get(&self, key: &Key) -> Option<(&BTreeSet<Fetch>, &[u8])> {
+        Some((self.asked.as_ref()?.fetches.as_ref()?, self.data.get(key)?))
+    }
+
+    /// The size of the data that it has.
+    pub(super) fn bytes(&self) -> usize {
+        self.data.values().map(Vec::len).sum()
     }
 
     /// Takes what a scout of `footprint` would return, if it has all of that.
     pub(super) fn take(&mut self, footprint: &Footprint) -> Option<Vec<Scouted>> {
-        let (.., fetch) = self.asked.as_ref()?;
+        let performed = self.asked.as_ref()?.fetches.as_ref()?;
         let mut scouted = Vec::with_capacity(footprint.len());
         for (key, fetches) in footprint {
-            if let Some(data) = self.data.remove(key).filter(|_| fetches.iter().eq([fetch])) {
+            if let Some(data) = self.data.remove(key).filter(|_| fetches == performed) {
                 scouted.push((key.clone(), fetches.clone(), data));
             }
         }

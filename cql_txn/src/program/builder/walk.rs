@@ -1,12 +1,14 @@
 //! Chooses the batches of one run of a job. [`crate::program::job`] explains why several nodes may do that at once.
 
 use super::listing::Listing;
+use super::read_ahead::ReadAhead;
 use super::{BuildTask, TaskResult};
 use crate::bind::{RowWrite, checks_of_column};
 use crate::program::fetch::Rows;
-use crate::program::job::{Action, Answer, Batch, BatchWork, Cursor, End, JobRead};
+use crate::program::job::{Action, Answer, Batch, BatchWork, Cursor, End, JobRead, Sieve, Visit};
 use crate::program::{Guesser, Program, Step, Verdict, ViewsAndImages, Work, damaged, decode};
 use crate::roles::{Actor, Catalog, Need, Permission, Resource};
+use crate::row::span_of;
 use crate::scan::Partitions;
 use crate::{Outcome, decode_result};
 use cql_schema::{Job, JobProgress, JobState, JobStatement, JobWork, Keyspace, Schema, Table};
@@ -19,6 +21,8 @@ use std::num::NonZeroU32;
 /// The rows of the first batch and of the largest. Writes to its partitions wait while it executes.
 const FIRST_ROWS: Size = Size::new("first batch of a job", 16, 1);
 const ROWS_MAX: Size = Size::new("batch of a job", 512, 2);
+/// A batch passes over at most this many times as many rows as it may change.
+const PASSED_FACTOR: usize = 4;
 /// A batch grows while it reads less than half of this.
 const BATCH_BYTES: usize = 512 << 10;
 /// The most partitions of a batch, with those of views and of another table.
@@ -74,6 +78,7 @@ pub(super) struct Walk {
     text: Option<String>,
     work: Option<BoundWork>,
     listing: Listing,
+    read_ahead: ReadAhead,
     /// What the last task was for. A batch stays here between its transactions.
     awaited: Option<Awaited>,
     /// Present once the job cannot go on.
@@ -160,6 +165,7 @@ impl Walk {
             text: None,
             work: None,
             listing: Listing::default(),
+            read_ahead: ReadAhead::default(),
             awaited: None,
             failure: None,
             batch_rows: FIRST_ROWS.get(),
@@ -229,7 +235,9 @@ impl Walk {
                     return self.try_next(subject);
                 }
             };
-            return Ok(self.ask(self.listing.task(range, table.id, None), Awaited::Keys));
+            let fetches = bound.action.sieve().map(|sieve| sieve.fetches());
+            let task = self.read_ahead.task(&self.listing, range, table.id, fetches);
+            return Ok(self.ask(task, Awaited::Keys));
         }
         let work = Work {
             views_and_images: bound.views_and_images.clone(),
@@ -237,7 +245,7 @@ impl Walk {
             ..Work::default()
         };
         let action = Box::new(bound.action.clone());
-        let partitions = self.next_partitions(table);
+        let partitions = self.next_partitions(table, action.sieve());
         self.begin(Batch { work: BatchWork::Rows(partitions, action), ..batch }, work, schema)
     }
 
@@ -246,7 +254,7 @@ impl Walk {
         Next::Task(task)
     }
 
-    fn next_partitions(&mut self, table: &Table) -> Vec<(protocol::Key, Rows)> {
+    fn next_partitions(&mut self, table: &Table, mut sieve: Option<Sieve<'_>>) -> Vec<Visit> {
         if let Some(rate) = self.rates[0] {
             self.batch_rows = self.batch_rows.min(rate.get().div_ceil(PACED_BATCHES) as usize);
         }
@@ -254,8 +262,32 @@ impl Walk {
         let each = if table.clustering().is_empty() { 1 } else { self.width + 1 };
         let count = (self.batch_rows / each).clamp(1, self.listing.pending.len());
         let limit = (self.batch_rows / count) as u32;
-        let rows = |start: &protocol::Bytes| Rows { start: start.clone(), end: None, backwards: false, limit };
-        self.listing.pending.iter().take(count).map(|(key, start)| (key.clone(), rows(start))).collect()
+        // A rate counts the rows that are passed over too.
+        let span_max = if self.rates[0].is_some() { self.batch_rows } else { PASSED_FACTOR * self.batch_rows };
+        let beginning = span_of(&[], None).start;
+        let mut visits = Vec::new();
+        let mut spanned = 0;
+        let mut passed = 0;
+        for (index, (key, start)) in self.listing.pending.iter().enumerate() {
+            // Only a visit moves the cursor, so a batch ends with one.
+            let is_last = index + 1 == self.listing.pending.len() || spanned + each >= span_max;
+            if !is_last
+                && *start == beginning
+                && let Some((fetches, data)) = self.read_ahead.get(key)
+                && let Some(rows) = sieve.as_mut().and_then(|sieve| sieve.idle_rows(key, fetches, data))
+            {
+                passed += rows;
+                spanned += rows.max(1) as usize;
+                continue;
+            }
+            let rows = Rows { start: start.clone(), end: None, backwards: false, limit };
+            visits.push(Visit { key: key.clone(), rows, passed: std::mem::take(&mut passed) });
+            spanned += each;
+            if is_last || visits.len() == count {
+                break;
+            }
+        }
+        visits
     }
 
     fn begin(&mut self, batch: Batch, work: Work, schema: &Schema) -> Result<Next, Error> {
@@ -266,7 +298,11 @@ impl Walk {
             is_selective: true,
             ..work
         };
-        self.attempt(Box::new(Guesser::new(Program { work, ..Program::default() }, schema.version, KEYS_MAX)))
+        self.attempt(Box::new(Guesser::new(
+            Program { work, is_bulk: true, ..Program::default() },
+            schema.version,
+            KEYS_MAX,
+        )))
     }
 
     fn attempt(&mut self, mut guesser: Box<Guesser>) -> Result<Next, Error> {
@@ -291,7 +327,10 @@ impl Walk {
     /// Returns `None` if it has failed.
     pub(super) fn on_result(&mut self, result: TaskResult) -> Option<(usize, Micros)> {
         match (self.awaited.take()?, result) {
-            (Awaited::Keys, TaskResult::Listed(listed)) => self.listing.on_listed(listed.into()),
+            (Awaited::Keys, TaskResult::Listed(read)) => {
+                self.listing.on_listed(self.read_ahead.on_read(read)?);
+                return Some((self.read_ahead.bytes(), Micros(0)));
+            }
             (Awaited::Cursor(read), TaskResult::Executed(result)) => {
                 self.move_to(Cursor::decode(read.value_in(&result).ok()?).ok()?);
             }

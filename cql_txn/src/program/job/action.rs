@@ -1,20 +1,24 @@
 //! What a batch of a job does with each of its rows.
 
-use super::Answer;
+use super::{Answer, Visit};
 use crate::check::{Check, Pattern};
-use crate::program::fetch::Rows;
+use crate::program::fetch::{Fetch, Rows};
 use crate::program::maintain::Maintenance;
 use crate::program::working_set::WorkingSet;
 use crate::program::{Statement, ViewsAndImages, damaged};
-use crate::row::{CellWrite, Depth, RowWrite, Selection, Write, clustering_of};
+use crate::row::{CellWrite, Depth, RowWrite, Selection, Write, clustering_of, span_of};
 use crate::semantics::size::Failure;
 use crate::semantics::step::{EachRow, Expiries};
 use cql_schema::{Column, ColumnKind, Table};
 use cql_value::encoding::Reader;
 use cql_value::error::{At, Error};
 use cql_value::partition_component;
-use protocol::{Bytes, Key, SOLE_ENTRY};
+use protocol::{Bytes, Key, SOLE_ENTRY, Size};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A batch passes over no partition with this many rows. The fixed cost of a partition matters little there.
+const SIFTED_ROWS: Size = Size::new("rows that a job reads ahead", 64, 1);
 
 /// The work of a job, with what it needs to know of the table that it walks.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -58,12 +62,17 @@ enum Turn {
 /// One run of an action.
 struct Walking<'w> {
     action: &'w Action,
-    views_and_images: &'w ViewsAndImages,
     statement: Option<EachRow<'w>>,
+    /// The cells that decide what a row's turn comes to.
+    selection: Selection,
     /// One for each constraint.
     patterns: Vec<Pattern>,
-    /// Whether the rows decide which other partitions the batch writes. One row's writes may then concern the next.
-    leads_elsewhere: bool,
+}
+
+/// Finds the partitions that a batch can pass over.
+pub(in crate::program) struct Sieve<'s> {
+    walking: Walking<'s>,
+    rows: Rows,
 }
 
 /// When the last of `cells` expires, with `u64::MAX` for never; `None` if there is none.
@@ -105,35 +114,31 @@ impl Action {
     /// Gives the rows their turns, and moves the cursor of `answer` past them.
     pub(super) fn run(
         &self,
-        partitions: &[(Key, Rows)],
+        partitions: &[Visit],
         views_and_images: &ViewsAndImages,
         working_set: &mut WorkingSet,
         answer: &mut Answer,
     ) -> Result<(), Failure> {
-        let Some(walked) = partitions.first().map(|(key, _)| key.table) else { return Ok(()) };
-        let statement = self.statement().map(|statement| EachRow::of(statement).ok_or_else(damaged)).transpose()?;
-        let mut selection = statement.as_ref().map(|statement| statement.selection.clone()).unwrap_or_default();
-        let mut patterns = Vec::new();
-        if let Kind::Check(column, checks) = &self.kind {
-            selection.add(column.id, Depth::WHOLE);
-            patterns.resize(checks.len(), Pattern::default());
-        }
+        let Some(walked) = partitions.first().map(|visit| visit.key.table) else { return Ok(()) };
+        let mut walking = Walking::of(self).ok_or_else(damaged)?;
+        let mut selection = walking.selection.clone();
         if views_and_images.of_table(walked).is_some() {
             selection.extend(&working_set.deciding(walked));
         }
+        // Whether the rows decide which other partitions the batch writes. One row's writes may then concern the next.
         let leads_elsewhere = views_and_images.views().next().is_some()
             || views_and_images.generations().any(|(written, _)| written != walked);
-        let mut walking = Walking { action: self, views_and_images, statement, patterns, leads_elsewhere };
-        for (key, rows) in partitions {
+        for Visit { key, rows, passed } in partitions {
             if self.has_statics {
                 working_set.need_row(key, &Bytes::copy_of(SOLE_ENTRY), &selection, leads_elsewhere);
             }
             // A guess goes on, to ask for the other partitions too.
             let Some((names, last)) = working_set.walk(key, rows, &selection, leads_elsewhere) else { continue };
+            answer.cursor.progress.read += u64::from(*passed);
             answer.widest = answer.widest.max(names.len() as u32);
             for name in &names {
                 answer.bytes += working_set.bytes_of(key, name);
-                let turn = match walking.turn(key, name, working_set) {
+                let turn = match walking.turn(key, name, views_and_images, leads_elsewhere, working_set) {
                     Ok(turn) => turn,
                     // The error may stem from a row that was not fetched.
                     Err(_) if working_set.is_guess || working_set.has_missed_read() => Turn::Absent,
@@ -149,6 +154,24 @@ impl Action {
             }
         }
         Ok(())
+    }
+
+    /// `None` if it changes every row.
+    pub(in crate::program) fn sieve(&self) -> Option<Sieve<'_>> {
+        let walking =
+            Walking::of(self).filter(|walking| walking.statement.as_ref().is_none_or(EachRow::has_filters))?;
+        Some(Sieve { walking, rows: Rows { limit: SIFTED_ROWS.get() as u32, ..Rows::all(span_of(&[], None)) } })
+    }
+
+    /// The write that deletes a row's values in the dropped columns, if it has any.
+    fn erasure(&self, key: &Key, name: &[u8], working_set: &WorkingSet) -> Result<Option<RowWrite>, Error> {
+        let stored = working_set.cells(key, name, &Selection::default(), true)?;
+        let mut columns = Vec::from_iter(stored.cells.iter().map(|cell| cell.column));
+        columns.dedup();
+        columns.retain(|column| self.dropped.binary_search(column).is_ok());
+        let cells = columns.into_iter().map(|column| CellWrite { column, ..CellWrite::default() }).collect();
+        let row = RowWrite { clustering: stored.clustering, cells, ..RowWrite::default() };
+        Ok((!row.cells.is_empty()).then_some(row))
     }
 
     fn partition_count(&self) -> usize {
@@ -185,41 +208,92 @@ impl Action {
     }
 }
 
-impl Walking<'_> {
-    fn turn(&mut self, key: &Key, name: &Bytes, working_set: &mut WorkingSet) -> Result<Turn, Failure> {
-        let writes = match &self.action.kind {
+impl Sieve<'_> {
+    /// What it needs of a partition.
+    pub(in crate::program) fn fetches(&self) -> BTreeSet<Fetch> {
+        let statics = self.walking.action.has_statics.then(|| Fetch::Row(Bytes::copy_of(SOLE_ENTRY)));
+        let scopes = statics.into_iter().chain([Fetch::Rows(self.rows.clone())]);
+        scopes.map(|scope| scope.only(self.walking.selection.clone())).collect()
+    }
+
+    /// The number of rows in a partition, if the `data` of its `fetches` have all of them, and none needs a change.
+    /// A row that fails the job is left to a batch too.
+    pub(in crate::program) fn idle_rows(&mut self, key: &Key, fetches: &BTreeSet<Fetch>, data: &[u8]) -> Option<u32> {
+        let mut working_set = WorkingSet::for_guess(false);
+        working_set.is_selective = true;
+        working_set.load(key, Some(fetches), data)?;
+        let (names, None) = working_set.walk(key, &self.rows, &self.walking.selection, false)? else { return None };
+        let mut count = 0;
+        for name in &names {
+            match self.walking.examine(key, name, &mut working_set).ok()? {
+                Turn::Absent => {}
+                Turn::Unchanged => count += 1,
+                Turn::Changed => return None,
+            }
+        }
+        (!working_set.has_missed_read()).then_some(count)
+    }
+}
+
+impl<'w> Walking<'w> {
+    /// `None` if the statement cannot be decoded.
+    fn of(action: &'w Action) -> Option<Self> {
+        let mut walking = Self { action, statement: None, selection: Selection::default(), patterns: Vec::new() };
+        match &action.kind {
+            Kind::Write(statement, _) => {
+                walking.selection = walking.statement.insert(EachRow::of(statement)?).selection.clone();
+            }
+            Kind::Check(column, checks) => {
+                walking.selection.add(column.id, Depth::WHOLE);
+                walking.patterns.resize(checks.len(), Pattern::default());
+            }
+            Kind::Erase => {}
+        }
+        Some(walking)
+    }
+
+    /// Like [`Self::turn`], without the write. The statement's `IF` may yet leave a row unchanged.
+    fn examine(&mut self, key: &Key, name: &Bytes, working_set: &mut WorkingSet) -> Result<Turn, Failure> {
+        let is_due = match &self.action.kind {
             Kind::Check(column, checks) => return self.check(column, checks, key, name, working_set),
-            Kind::Write(..) if self.action.is_static(name) => return Ok(Turn::Absent),
-            Kind::Write(_, inheritance) => {
+            Kind::Write(..) if self.action.is_static(name) => None,
+            Kind::Write(..) => {
                 let statement = self.statement.as_mut().expect("it was decoded");
-                match statement.test(key, clustering_of(name).ok_or_else(damaged)?, working_set)? {
-                    Some(true) => {}
-                    Some(false) => return Ok(Turn::Unchanged),
-                    None => return Ok(Turn::Absent),
-                }
-                let expiries =
-                    inheritance.as_ref().map(|of| of.expiries(self.action, key, name, working_set)).transpose()?;
-                let writes = statement.writes(expiries, self.views_and_images, working_set)?;
-                if writes.is_empty() {
-                    return Ok(Turn::Unchanged);
-                }
-                writes
+                statement.test(key, clustering_of(name).ok_or_else(damaged)?, working_set)?
             }
-            Kind::Erase => {
-                let stored = working_set.cells(key, name, &Selection::default(), true)?;
-                let mut columns = Vec::from_iter(stored.cells.iter().map(|cell| cell.column));
-                columns.dedup();
-                columns.retain(|column| self.action.dropped.binary_search(column).is_ok());
-                if columns.is_empty() {
-                    return Ok(Turn::Unchanged);
-                }
-                let cells = columns.into_iter().map(|column| CellWrite { column, ..CellWrite::default() }).collect();
-                let row = RowWrite { clustering: stored.clustering, cells, ..RowWrite::default() };
-                vec![(key.clone(), Write { rows: vec![row], ..Write::default() }.encode(crate::PLAN_VERSION_2).into())]
-            }
+            Kind::Erase => Some(self.action.erasure(key, name, working_set)?.is_some()),
         };
-        Maintenance::new(self.views_and_images, working_set, self.leads_elsewhere)
-            .apply(writes, self.action.statement())?;
+        Ok(match is_due {
+            Some(true) => Turn::Changed,
+            Some(false) => Turn::Unchanged,
+            None => Turn::Absent,
+        })
+    }
+
+    fn turn(
+        &mut self,
+        key: &Key,
+        name: &Bytes,
+        views_and_images: &ViewsAndImages,
+        leads_elsewhere: bool,
+        working_set: &mut WorkingSet,
+    ) -> Result<Turn, Failure> {
+        let turn = self.examine(key, name, working_set)?;
+        if turn != Turn::Changed {
+            return Ok(turn);
+        }
+        let writes = if let (Kind::Write(_, inheritance), Some(statement)) = (&self.action.kind, &self.statement) {
+            let expiries =
+                inheritance.as_ref().map(|of| of.expiries(self.action, key, name, working_set)).transpose()?;
+            statement.writes(expiries, views_and_images, working_set)?
+        } else {
+            let rows = Vec::from_iter(self.action.erasure(key, name, working_set)?);
+            vec![(key.clone(), Write { rows, ..Write::default() }.encode(crate::PLAN_VERSION_2).into())]
+        };
+        if writes.is_empty() {
+            return Ok(Turn::Unchanged);
+        }
+        Maintenance::new(views_and_images, working_set, leads_elsewhere).apply(writes, self.action.statement())?;
         Ok(Turn::Changed)
     }
 

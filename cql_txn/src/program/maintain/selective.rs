@@ -242,7 +242,7 @@ impl<'m> Maintenance<'m> {
         self.add(view, (key, patch.finish()))
     }
 
-    /// Like [`Self::fill`], for the cells of one row from `start` on. Returns where the next piece starts, if there is one.
+    /// Adds the cells of one row from `start` on to the view. Returns where the next piece starts, if there is one.
     pub(in crate::program) fn fill_piece(
         mut self,
         key: &Key,

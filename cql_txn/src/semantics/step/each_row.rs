@@ -44,6 +44,10 @@ impl<'s> EachRow<'s> {
         Some(Self { statement, plan, filters, selection })
     }
 
+    pub(crate) fn has_filters(&self) -> bool {
+        !self.filters.is_empty()
+    }
+
     /// Turns to a row. Returns whether it passes the filters, or `None` if it does not exist.
     pub(crate) fn test(
         &mut self,

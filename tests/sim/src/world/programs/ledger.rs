@@ -42,7 +42,7 @@ pub(super) struct Ledger {
     number: i32,
     /// The rows whose insertion was acknowledged, each with the marks of its acknowledged updates.
     acknowledged: BTreeMap<(TableId, u64), BTreeSet<i32>>,
-    /// For the number of each job, the rows that were acknowledged before its statement was sent.
+    /// For the number of each job, the rows that were known to pass its filter before its statement was sent.
     due: BTreeMap<i32, Vec<(TableId, u64)>>,
 }
 
@@ -81,8 +81,12 @@ impl Ledger {
             (13, ..) => format!("DROP TABLE {name}"),
             (14, ..) => format!("DROP KEYSPACE {KEYSPACE}"),
             _ => {
-                self.due.insert(number, self.acknowledged.keys().copied().collect());
-                format!("CREATE JOB j{number} AS UPDATE {name} SET {count} += 1, l += [{number}]")
+                // A count never falls, so a row that has passed the filter once always does.
+                let least = number.cast_unsigned() as usize % 3;
+                let passing = self.acknowledged.iter().filter(|(_, marks)| marks.len() >= least);
+                self.due.insert(number, passing.map(|(row, _)| *row).collect());
+                let filter = if least == 0 { String::new() } else { format!("WHERE {count} >= {least}") };
+                format!("CREATE JOB j{number} AS UPDATE {name} SET {count} += 1, l += [{number}] {filter}")
             }
         }
     }

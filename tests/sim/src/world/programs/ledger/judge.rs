@@ -1,7 +1,7 @@
 //! Checks the rows that the committed writes have made in each table that the keyspace has had.
 //!
 //! T-JOB: a row has the number of each acknowledged write, and no number twice. Its count equals their number, under any
-//! name and type. A job that is done has changed every row that was acknowledged before it began, and has counted its rows.
+//! name and type. A job that is done has changed every row that passed its filter before it began, and has counted its rows.
 //! No job fails, except after a TRUNCATE. A required column that has been checked is in every row. A view equals its base.
 
 use super::{KEYSPACE, Ledger, ROWS, bases, count_of};
@@ -134,10 +134,12 @@ impl Replay {
             let changed = BTreeSet::from_iter(marks.iter().filter(|(_, of)| of.contains(number)).map(|(row, _)| row));
             let has_missed = ledger.due[number].iter().any(|row| row.0 == *table && !changed.contains(row));
             let is_right = job.state == JobState::Cancelled || job.state == JobState::Done && !has_missed;
-            if !is_right || changed.len() as u64 != job.progress.changed {
+            let is_counted = changed.len() as u64 == job.progress.changed && job.progress.read <= ROWS;
+            if !is_right || !is_counted {
                 return Err(format!("the job {number} has changed {changed:?} of {:?}: {job:?}", ledger.due[number]));
             }
             counters.add(&format!("ledger: rows of a job that is {}", job.state.name()), changed.len() as u64);
+            counters.add("ledger: rows that a job has left", job.progress.read - job.progress.changed);
         }
         Ok(())
     }
