@@ -7,6 +7,7 @@ use crate::compare::View;
 use crate::held::CutValue;
 use crate::layers::Layers;
 use crate::matching::Matching;
+use crate::neighbours::Neighbours;
 use crate::pinned_read::PinnedRead;
 use crate::reader::{DiskReader, FillBudget};
 use crate::{Buffer, Error, RowsConfig, Snapshot, fetch, inspect, list, range, resolved};
@@ -165,6 +166,11 @@ impl Job {
                 let mut bytes = captured.bytes;
                 let mut fills_left = FillBudget { ordinary: FILLS_MAX.get(), ..captured.fill_budget };
                 let read = config.semantics.reader(body, *at);
+                let missed = captured.misses.iter().map(|miss| &captured.data[miss.index].0);
+                let neighbours =
+                    config.semantics.is_bulk(body).then(|| Neighbours::read(snapshot, &config.tokens, missed));
+                let neighbours = neighbours.transpose()?;
+                let snapshot = neighbours.as_ref().map_or(snapshot, |neighbours| neighbours);
                 for Miss { index, cached, deltas, with_term, next_change } in &captured.misses {
                     let (key, found) = &mut data[*index];
                     invariant!(found.is_empty(), "the disk serves only the keys that the cache has not");

@@ -33,6 +33,7 @@ mod layers;
 mod list;
 mod matching;
 mod nearest;
+mod neighbours;
 mod pager;
 mod pinned_read;
 mod pins;
