@@ -160,6 +160,11 @@ impl Scan {
         self.pace.step_cost_max = cost_max;
     }
 
+    /// Lets it read more partitions at once, while the caller can send many reads in one request.
+    pub fn share_reads(&mut self, is_shared: bool) {
+        self.pace.shares_reads = is_shared;
+    }
+
     /// About the memory of the rows and keys that the scan holds.
     pub fn memory(&self) -> usize {
         let of_key = |key: &Key| size_of::<Key>() + key.partition.len();

@@ -77,3 +77,24 @@ async fn a_verified_only_client_refuses_other_tables_and_gets_past_a_silent_prox
     processes.signal(3, "CONT");
     assert!(counts.hedges > 0 && counts.suspects.contains_key(&4), "{counts:?}");
 }
+
+#[tokio::test]
+async fn a_scan_of_small_partitions_needs_few_requests() {
+    const ROWS: u64 = 1000;
+    let (_processes, session) = start("hardened-scan", true).await;
+    let options = RequestOptions::default();
+    for first in (0..ROWS).step_by(100) {
+        let inserts = String::from_iter((first..first + 100).map(|id| format!("INSERT INTO k.t (id) VALUES ({id});")));
+        session.query(&format!("BEGIN UNLOGGED BATCH {inserts} APPLY BATCH"), &[], &options).await.unwrap();
+    }
+    let hardened = session.hardened().unwrap();
+    // Reads go alone after a slow reply, so only some scan shows the least. Rounds of 32 would take ROWS / 8 requests.
+    loop {
+        let before = hardened.counts().requests;
+        let response = session.query("SELECT id FROM k.t", &[], &options).await.unwrap();
+        assert_eq!(response.rows().unwrap().len() as u64, ROWS);
+        if hardened.counts().requests - before < ROWS / 12 {
+            break;
+        }
+    }
+}

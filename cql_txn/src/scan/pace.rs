@@ -11,6 +11,9 @@ const LISTED_FIRST: usize = 256;
 const READ_MAX: usize = 32;
 const READ_FIRST: usize = 4;
 
+/// The same if the reads share their requests.
+const SHARED_READ_MAX: usize = 256;
+
 /// The smallest byte budget of a read.
 const BUDGET_MIN: usize = 4 << 10;
 
@@ -33,6 +36,8 @@ pub(super) struct Pace {
     unfinished: u32,
     /// Whether each round reads one partition.
     pub(super) is_serial: bool,
+    /// See [`super::Scan::share_reads`].
+    pub(super) shares_reads: bool,
     /// See [`super::Scan::limit_steps`].
     pub(super) step_cost_max: Option<u64>,
 }
@@ -60,7 +65,8 @@ impl Pace {
             Some((_, 0)) => self.concurrent * 2,
             Some((bytes, rows)) => (PAGE_BYTES / bytes.max(1)).min(wanted.div_ceil(rows)),
         };
-        self.concurrent = if self.is_serial { 1 } else { count.clamp(1, READ_MAX) };
+        let most = if self.shares_reads { (2 * self.concurrent).clamp(READ_MAX, SHARED_READ_MAX) } else { READ_MAX };
+        self.concurrent = if self.is_serial { 1 } else { count.clamp(1, most) };
         self.concurrent
     }
 
@@ -91,6 +97,20 @@ mod tests {
         let round = |largest| Pace { largest, concurrent: 5, ..Pace::default() }.round(1000);
         let sizes = [None, Some((0, 0)), Some((PAGE_BYTES / 8, 1)), Some((PAGE_BYTES * 2, 1)), Some((100, 400))];
         assert_eq!(sizes.map(round), [READ_FIRST, 10, 8, 1, 3]);
+    }
+
+    #[test]
+    fn shared_reads_of_small_partitions_grow_to_larger_rounds() {
+        let rounds = |shares_reads| {
+            let mut pace = Pace { shares_reads, ..Pace::default() };
+            [(); 6].map(|()| {
+                let count = pace.round(1000);
+                pace.record_read(100, 1, false);
+                count
+            })
+        };
+        assert_eq!(rounds(false), [4, 32, 32, 32, 32, 32]);
+        assert_eq!(rounds(true), [4, 32, 64, 128, 256, 256]);
     }
 
     #[test]

@@ -34,6 +34,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The most partitions of one statement that are read or written at a time.
 const CONCURRENT_MAX: usize = 32;
 
+/// A scan reads more partitions at once while the answers of a round have at most this size.
+const SMALL_ROUND_BYTES: usize = 1 << 20;
+/// What a read with a request of its own adds to that size, so that rounds of such reads do not grow.
+const LONE_READ_BYTES: usize = SMALL_ROUND_BYTES / CONCURRENT_MAX;
+
 /// Where a statement gets its answers.
 #[derive(Clone)]
 pub(super) enum Source {
@@ -49,13 +54,15 @@ pub(super) struct Live {
     pub(super) at: u64,
     /// Collects the proof of each read, if present.
     pub(super) proofs: Option<Arc<Mutex<Vec<ProvenRead>>>>,
+    /// The size of the answers since [`Source::has_read_little`].
+    read_bytes: Arc<AtomicUsize>,
 }
 
 impl Live {
     pub(super) fn new(client: &Hardened, timeout: Option<Duration>) -> Self {
         let deadline = Instant::now() + timeout.unwrap_or(client.inner.options.connect.request_timeout);
         let at = client.verifier().timestamp(client.now().wall);
-        Self { client: client.clone(), deadline, at, proofs: None }
+        Self { client: client.clone(), deadline, at, proofs: None, read_bytes: Arc::default() }
     }
 }
 
@@ -69,6 +76,11 @@ impl Source {
             Self::Live(live) => live.at,
             Self::Saved(saved) => saved.at,
         }
+    }
+
+    /// Whether the answers since the last call were small. Never for a proof, whose check must read the same partitions.
+    pub(super) fn has_read_little(&self) -> bool {
+        matches!(self, Self::Live(live @ Live { proofs: None, .. }) if live.read_bytes.swap(0, Relaxed) <= SMALL_ROUND_BYTES)
     }
 
     pub(super) async fn run(&self, body: Blob, keys: Vec<Key>, timestamp: Option<i64>) -> Result<Blob, Error> {
@@ -175,6 +187,7 @@ impl Live {
         if self.proofs.is_none()
             && let Some(answer) = self.client.read_shared(key, query, self.deadline).await
         {
+            self.read_bytes.fetch_add(answer.size(), Relaxed);
             return Ok(answer);
         }
         let nonce = self.client.inner.random.next()?;
@@ -182,6 +195,7 @@ impl Live {
         // The state of an operation is large, and every caller would have to move it.
         match Box::pin(self.drive(start)).await? {
             Progress::Found(answer, proof) => {
+                self.read_bytes.fetch_add(LONE_READ_BYTES + answer.size(), Relaxed);
                 if let Some((proofs, proof)) = self.proofs.as_ref().zip(proof) {
                     proofs.lock().unwrap_or_else(PoisonError::into_inner).push(*proof);
                 }

@@ -218,6 +218,7 @@ impl Plan {
                     for result in read_all(source, reads).await? {
                         scan.read(result_of(&result)?.outcome).map_err(invalid)?;
                     }
+                    scan.share_reads(source.has_read_little());
                 }
                 ScanStep::List(list) => scan.listed(Box::pin(partitions.list(list)).await?).map_err(invalid)?,
                 ScanStep::ReadRanges(..) | ScanStep::ListRanges(_) | ScanStep::Take { .. } => {
