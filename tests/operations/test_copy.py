@@ -271,6 +271,13 @@ class FilesTest(unittest.TestCase):
                 self.assertIn("DECIMALSEP", self.load(table, f"sku;price\nlamp;{fraction}\ndesk;12,50\n", code=1))
                 self.assertEqual(self.rows(table), [])
 
+    def test_a_number_may_have_a_typographic_minus_brackets_or_full_width_digits(self) -> None:
+        table = self.table(PRICES)
+        self.load(table, 'sku,price\na,\u22120.75\nb,(0.75)\nc,\uff11\uff12\uff0e\uff15\nd,"(1,999.25)"\n')
+        self.assertEqual(self.rows(table), [["a", -0.75], ["b", -0.75], ["c", 12.5], ["d", -1999.25]])
+        for text in ["10\u00b2", "(-1)", "(1"]:
+            self.assertIn("is not a valid", self.load(table, f"sku,price\ne,{text}\n", code=1))
+
     def test_different_keys_that_would_become_equal_load_nothing(self) -> None:
         for kind, other, keys in [
             (

@@ -110,7 +110,7 @@ impl Survey<'_> {
         self.visit_values(reading, |kind, ty, text| {
             if let Some(at) = open.iter().position(|(of, _)| *of == kind)
                 && convert(ty, text, &reading.options).is_none()
-                && !may_be_misplaced_fraction(text)
+                && !may_be_misplaced_fraction(&values::with_plain_signs(text.trim()))
                 && open[at].1.iter().any(|form| convert(ty, text, form).is_some())
             {
                 unusual.push(open.remove(at));

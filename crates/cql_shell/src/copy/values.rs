@@ -28,7 +28,7 @@ pub(super) fn field(ty: &Type, text: &str, is_quoted: bool, options: &Options) -
         return Ok((is_quoted && *ty == Type::Blob).then(Vec::new));
     }
     let value = if cql_value::is_number(ty) {
-        without_separators(text, options).and_then(|digits| scalar(ty, &digits, options))
+        without_separators(&with_plain_signs(text), options).and_then(|digits| scalar(ty, &digits, options))
     } else if crate::literal::is_nested(ty) {
         nested::parse(ty, text, options)
     } else {
@@ -109,6 +109,25 @@ fn number(ty: &Type, text: &str) -> Parsed {
         });
     };
     check_literal(ty, ScalarText::Integer(digits)).map(|()| bytes).map_err(|_| ": it is out of range")
+}
+
+/// Rewrites full-width characters, a typographic minus, and the brackets in which accountants put a negative number.
+pub(super) fn with_plain_signs(number: &str) -> Cow<'_, str> {
+    const FULL_WIDTH_OFFSET: u32 = '０' as u32 - '0' as u32;
+    if number.is_ascii() && !number.starts_with('(') {
+        return Cow::Borrowed(number);
+    }
+    // Unicode's normal forms would also turn 10² into 102.
+    let plain = String::from_iter(number.chars().map(|letter| match letter {
+        '−' => '-',
+        '！'..='～' => char::from((u32::from(letter) - FULL_WIDTH_OFFSET) as u8),
+        _ => letter,
+    }));
+    let bracketed = plain.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+    match bracketed.filter(|inner| inner.starts_with(|first: char| first.is_ascii_digit())) {
+        Some(inner) => Cow::Owned(format!("-{inner}")),
+        None => Cow::Owned(plain),
+    }
 }
 
 /// Rewrites a number with DECIMALSEP and THOUSANDSSEP as in CQL.
