@@ -5,6 +5,7 @@ use super::{Address, Config, NodeEntry};
 use crate::Error;
 use cluster::{Cluster, Member, Metadata, Site};
 use protocol::{Bytes, Epoch, NodeId, Token, Topology};
+use std::sync::LazyLock;
 
 /// Client port of a node without `client_addr`.
 const CLIENT_PORT: u16 = 9042;
@@ -71,7 +72,9 @@ impl Config {
 
     /// The number of worker threads of `node`.
     pub fn workers(&self, node: NodeId) -> u16 {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from) / self.nodes_on_host(node);
+        // Asking reads several files, and a running node keeps its workers anyway.
+        static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+        let cores = *CORES / self.nodes_on_host(node);
         self.node.workers.unwrap_or_else(|| (cores.min(WORKERS_MAX.into()) as u16).max(self.node.arbiters))
     }
 
