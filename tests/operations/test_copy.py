@@ -277,6 +277,10 @@ class FilesTest(unittest.TestCase):
         self.assertEqual(self.rows(table), [["a", -0.75], ["b", -0.75], ["c", 12.5], ["d", -1999.25]])
         for text in ["10\u00b2", "(-1)", "(1"]:
             self.assertIn("is not a valid", self.load(table, f"sku,price\ne,{text}\n", code=1))
+        said = self.load(table, "sku,price\ne,\u2212\u22125\n", code=1)
+        self.assertIn("'--5' is not a valid", said)
+        self.assertIn("the file has '\u2212\u22125'", said)
+        self.assertNotIn("out of range", said)
 
     def test_different_keys_that_would_become_equal_load_nothing(self) -> None:
         for kind, other, keys in [

@@ -28,7 +28,9 @@ pub(super) fn field(ty: &Type, text: &str, is_quoted: bool, options: &Options) -
         return Ok((is_quoted && *ty == Type::Blob).then(Vec::new));
     }
     let value = if cql_value::is_number(ty) {
-        without_separators(&with_plain_signs(text), options).and_then(|digits| scalar(ty, &digits, options))
+        let plain = with_plain_signs(text);
+        let value = without_separators(&plain, options).and_then(|digits| scalar(ty, &digits, options));
+        value.map_err(|error| if plain == text { error } else { format!("{error}; the file has '{text:.60}'") })
     } else if crate::literal::is_nested(ty) {
         nested::parse(ty, text, options)
     } else {
@@ -96,7 +98,7 @@ fn number(ty: &Type, text: &str) -> Parsed {
         _ => text,
     };
     let Ok(bytes) = from_text(ty, ScalarText::Integer(digits)) else {
-        return Err(match text.trim_start_matches(['-', '+']) {
+        return Err(match text.strip_prefix(['-', '+']).unwrap_or(text) {
             _ if !has_digit(text) => "; if it marks a missing value, set NULL to it",
             rest if rest.bytes().all(|byte| byte.is_ascii_digit()) => ": it is out of range",
             rest if rest.contains(|letter: char| {
