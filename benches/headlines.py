@@ -25,6 +25,17 @@ def losses(simplebank: str, tpcc: str) -> str:
     return markdown.table(["accordd is slower at", "than", "Ratio of the throughputs"], lost) if lost else ""
 
 
+def curve(results: str) -> str:
+    rows = markdown.parse(results)["Clients of the mix"]
+    clients = ("4", "16", "32")
+    database = next(name for name, cell in rows["16"].items() if RATIO.search(cell))
+    *first, last = (RATIO.findall(rows[count][database])[0] for count in clients)
+    return (
+        f"**Few clients.** With {', '.join(clients[:-1])} and {clients[-1]} clients, the mix has "
+        f"{', '.join(first)} and {last} times the throughput of {database} with as many connections."
+    )
+
+
 def queries(results: str) -> str:
     rows = list(markdown.parse(results)["CPU time in ms"].values())
     _, own, *others = rows[0]
@@ -90,6 +101,7 @@ def stability(results: str) -> str:
 def summary(results: dict[str, str]) -> str:
     """`results` has the tables of each section. A section without any has no headline."""
     sentences = {
+        "curve": curve,
         "queries": queries,
         "regions": regions,
         "scale-out": scaling,

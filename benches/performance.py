@@ -74,7 +74,8 @@ def measure(name: str, commands: list[str], binary: Path) -> None:
     if name == "compare":
         # This report also has the conditions, such as whether Cassandra was warm. The page omits its last table.
         results = COMPARED.with_suffix(".md").read_text().partition("| Per transaction |")[0]
-        shutil.copy(COMPARED.with_suffix(".svg"), ROOT / "docs/figures")
+    if name in ("compare", "curve"):
+        shutil.copy(ROOT / f"target/{name}.svg", ROOT / "docs/figures")
     PAGE.write_text(with_results(PAGE.read_text(), name, results))
 
 

@@ -168,6 +168,11 @@ class PerformancePageTest(unittest.TestCase):
         rows = headlines.losses(bank, tpcc).splitlines()[2:]
         self.assertEqual(rows, ["| audit | B | 0.75 |", "| TPC-C (not audited), 1 warehouse | C | 0.75 |"])
 
+    def test_the_headlines_have_the_ratios_of_few_clients(self) -> None:
+        rows = [[count, "6/s", f"8/s; **0.{count}** (0.01 to 1.10)", "300"] for count in (1, 4, 16, 32)]
+        text = headlines.curve(markdown.table(["Clients of the mix", "accordd", "X", "CPU"], rows))
+        self.assertIn("With 4, 16 and 32 clients, the mix has 0.4, 0.16 and 0.32 times the throughput of X", text)
+
     def test_the_headlines_count_the_queries_that_cost_more_than_elsewhere(self) -> None:
         rows = [["a", 1, "50", "1,000 (recall 0.90)", ""], ["b", 1, "3.00", "1.00", "6.00"]]
         text = headlines.queries(markdown.table(["CPU time in ms", "Rows", "accordd", "X", "Y"], rows))
