@@ -350,7 +350,7 @@ impl RecentWrites {
             self.first += 1;
             self.touch_bytes -= record.touches.len();
             if record.outcome != Outcome::NoEffect {
-                self.clients.lose(record.client, record.timestamp, record.voted_at);
+                self.clients.lose(record.client, record.latest_attempt(now), record.voted_at);
             }
         }
         if had_unfinished {

@@ -44,6 +44,18 @@ fn is_idempotent(stamp: &Stamp, touches: &[u8]) -> bool {
 }
 
 impl Record {
+    /// The highest timestamp that counts as an attempt of this write, if the store evicts the record at `now`.
+    ///
+    /// The attempt that arrives late may be the one that was sent second. A busy store evicts early, so the margin is at
+    /// most half of the record's age. A prompt write then still gets a vote.
+    pub(super) fn latest_attempt(&self, now: Micros) -> i64 {
+        if self.flags & Stamp::RENEWS == 0 {
+            return self.timestamp;
+        }
+        let margin = SPECULATION_MAX.0.min((now - self.voted_at).0 / 2);
+        self.timestamp.saturating_add_unsigned(margin)
+    }
+
     /// Whether this record or an earlier one of its chain may be an attempt of the same write as `stamp`.
     fn is_near(&self, stamp: &Stamp) -> bool {
         self.newest >= stamp.timestamp.saturating_sub_unsigned(SPECULATION_MAX.0)

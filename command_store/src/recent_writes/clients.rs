@@ -5,6 +5,7 @@
 //! appended before the vote, and a restart takes it for the highest timestamp that it has lost.
 
 use super::RETENTION;
+use super::attempts::SPECULATION_MAX;
 use protocol::stamp::Stamp;
 use protocol::{CommandDiff, Key, Micros, Participants, Scope, Size, TableId};
 use rustc_hash::FxHashMap;
@@ -25,7 +26,7 @@ const RECORD_MAX: usize = 1024;
 #[derive(Debug)]
 struct Client {
     reserved: i64,
-    /// The highest timestamp of a write whose record is gone.
+    /// The highest timestamp of a write whose record is gone, or that a speculative attempt of such a write may have.
     lost: i64,
     /// The cluster time of its last vote. `None` after a restart, until the store knows the time.
     voted_at: Option<Micros>,
@@ -75,7 +76,9 @@ impl Clients {
     pub(super) fn may_have_lost_rival(&self, stamp: &Stamp) -> bool {
         let sent_at = Micros(stamp.sent_at);
         let sent_after = Micros(stamp.sent_after);
-        if sent_after < self.removed_through {
+        // A speculative attempt may have been sent after the vote for the other attempt.
+        let speculation = if stamp.flags & Stamp::RENEWS == 0 { Micros(0) } else { SPECULATION_MAX };
+        if sent_after - speculation < self.removed_through {
             return true;
         }
         let Some(client) = self.all.get(&stamp.client) else { return self.all.len() >= CLIENTS_MAX.get() };

@@ -274,6 +274,30 @@ fn a_write_is_too_old_once_a_record_that_is_no_older_has_been_evicted() {
 }
 
 #[test]
+fn an_attempt_is_too_old_once_the_earlier_attempt_has_been_evicted() {
+    let attempt = |millis| [Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS) }];
+    for (sent, answer) in [(50, TOO_OLD), (2000, TOO_OLD), (2001, Ok(()))] {
+        let mut recent = RecentWrites::default();
+        assert_eq!(admit(&mut recent, 1, 0, &attempt(0)), Ok(()));
+        finish(&mut recent, 1, Outcome::Applied);
+        assert_eq!(admit(&mut recent, 2, 30_000, &attempt(sent)), answer);
+    }
+}
+
+#[test]
+fn an_early_eviction_refuses_a_late_attempt_but_no_prompt_write() {
+    let attempt = |millis| [Stamp { digest: 7, ..write(millis, Change::Assigns, PLAIN | Stamp::RENEWS) }];
+    let mut recent = RecentWrites::default();
+    assert_eq!(admit(&mut recent, 1, 0, &attempt(0)), Ok(()));
+    finish(&mut recent, 1, Outcome::Applied);
+    let partitions =
+        (1..=RECORDS_MAX.get() as u64).map(|partition| (partition, touching(Change::Assigns, 0))).collect();
+    assert_eq!(admit(&mut recent, 2, 500, &[Stamp { client: 2, partitions, ..overwrite(500) }]), Ok(()));
+    assert_eq!(admit(&mut recent, 3, 500, &attempt(50)), TOO_OLD);
+    assert_eq!(admit(&mut recent, 4, 500, &attempt(490)), Ok(()));
+}
+
+#[test]
 fn a_client_beyond_the_limit_waits_until_others_are_idle() {
     let mut recent = RecentWrites::default();
     let further = CLIENTS_MAX.get() as u64;
@@ -283,6 +307,7 @@ fn a_client_beyond_the_limit_waits_until_others_are_idle() {
     }
     assert_eq!(admit(&mut recent, 1, 30_000, &[Stamp { client: further, ..overwrite(30_000) }]), TOO_OLD);
     assert_eq!(admit(&mut recent, 2, 50_000, &[overwrite(10)]), TOO_OLD);
+    assert_eq!(admit(&mut recent, 2, 50_000, &[write(50, Change::Assigns, PLAIN | Stamp::RENEWS)]), TOO_OLD);
     assert_eq!(admit(&mut recent, 3, 50_000, &[Stamp { client: further, ..overwrite(50_000) }]), Ok(()));
 }
 

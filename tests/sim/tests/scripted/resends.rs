@@ -67,6 +67,27 @@ pub(crate) fn speculative_attempt_does_not_undo_the_write_of_another_client() {
     }
 }
 
+/// The second attempt waits in a frozen node until the replicas have evicted the first, whose timestamp is lower.
+#[test]
+fn speculative_attempt_is_refused_after_the_other_attempt_is_evicted() {
+    for driver in [Java, Gocql] {
+        let mut script = Script::new(quiet());
+        let write = script.draft(driver, 0b1, Assigns);
+        let first = script.attempt(write, 1);
+        script.run_for(1);
+        let second = script.send_attempt(write, 3);
+        assert_eq!(objection_to(&mut script, first), None);
+        let other = script.begin(2, 0, 0b1);
+        assert_eq!(objection_to(&mut script, other), None);
+        script.run_for(30_000);
+        let second = script.read_attempt(second);
+        assert_eq!(objection_to(&mut script, second), Some(Objection::TooOld));
+        let next = script.draft(driver, 0b1, Assigns);
+        assert_eq!(send(&mut script, next, 3), None);
+        script.finish();
+    }
+}
+
 /// Releases all messages, and checks that `attempt` does not execute after `other`.
 fn assert_not_undone(mut script: Script, other: u32, attempt: u32) {
     script.release();
