@@ -12,11 +12,13 @@ import os
 import random
 import re
 import struct
+import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 from unittest.mock import patch
 
@@ -53,14 +55,24 @@ class Server(NamedTuple):
     run: Run
 
 
+class Turn(NamedTuple):
+    """One measurement. The last three figures are for one statement."""
+
+    per_second: float
+    # The longest time in which no statement succeeded.
+    gap_s: float
+    read_kb: float
+    written_kb: float
+    misses: float
+
+
 @contextmanager
 def started_under_cap(stack: ExitStack, mebibytes: int) -> Iterator[None]:
     """The processes that start meanwhile share that much memory. Their cgroup lies within that of this process."""
     memberships = dict(line.split(":")[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
     is_v1 = "memory" in memberships
     parent = Path(f"/sys/fs/cgroup/memory{memberships['memory']}" if is_v1 else f"/sys/fs/cgroup{memberships['']}")
-    group = parent / f"accordd-bench-{os.getpid()}"
-    group.mkdir()
+    group = Path(tempfile.mkdtemp(prefix="accordd-bench-", dir=parent))
     stack.callback(group.rmdir)
     (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(mebibytes << 20))
     (group / "cgroup.procs").write_text("0")
@@ -171,17 +183,15 @@ async def postgres(stack: ExitStack, args: argparse.Namespace, rows: int) -> Ser
     return Server(servers.name, int((folder / "1/postmaster.pid").read_text().split()[0]), disk, run)
 
 
-async def measure(server: Server, text: str, miss_s: float, seconds: int) -> list[str]:
+async def measure(server: Server, text: str, miss_s: float, seconds: int) -> Turn:
     server.disk.delay(miss_s=miss_s)
     before = disk_bytes(server.pid)
     ends = sorted(await server.run(text, seconds))
     gap = max(later - earlier for earlier, later in itertools.pairwise(ends))
-    kilobytes = (
-        f"{(now - then) / len(ends) / 1000:.1f}" for then, now in zip(before, disk_bytes(server.pid), strict=True)
-    )
-    misses = f"{server.disk.delayed_calls() / len(ends):.2f}" if miss_s else ""
+    read, written = ((now - then) / 1000 for then, now in zip(before, disk_bytes(server.pid), strict=True))
+    misses = server.disk.delayed_calls()
     server.disk.delay()
-    return [f"{len(ends) / (ends[-1] - ends[0]):,.0f}", f"{gap:.2f} s", *kilobytes, misses]
+    return Turn(len(ends) / (ends[-1] - ends[0]), gap, read / len(ends), written / len(ends), misses / len(ends))
 
 
 async def capped(_stack: ExitStack, args: argparse.Namespace) -> None:
@@ -195,8 +205,28 @@ async def capped(_stack: ExitStack, args: argparse.Namespace) -> None:
         with ExitStack() as own:
             server = await start(own, args, rows)
             for (load, text), (disk, miss_s) in itertools.product(LOADS.items(), DISKS.items()):
-                figures = await measure(server, text, miss_s, args.seconds)
-                print(markdown.row(f"{rows:,}", server.name, disk, load, *figures), flush=True)
+                turn = await measure(server, text, miss_s, args.seconds)
+                pace = (f"{turn.per_second:,.0f}", f"{turn.gap_s:.2f} s")
+                costs = (f"{turn.read_kb:.1f}", f"{turn.written_kb:.1f}", f"{turn.misses:.2f}" if miss_s else "")
+                print(markdown.row(f"{rows:,}", server.name, disk, load, *pace, *costs), flush=True)
+
+
+async def turns(stack: ExitStack, args: argparse.Namespace) -> None:
+    """Reads and updates of --records rows of 1 kB, in turns with PostgreSQL. Each server has a --cap of its own."""
+    servers = [await accordd(stack, args, args.records, args.binary, "full"), await postgres(stack, args, args.records)]
+    print(markdown.head(f"{args.records:,} rows in {args.cap:,} MiB", "accordd", servers[1].name))
+
+    def cell(rounds: list[Turn]) -> str:
+        return f"{median(it.per_second for it in rounds):,.0f}/s, gap {max(it.gap_s for it in rounds):.2f} s"
+
+    for load, (disk, miss_s) in itertools.product(("read", "update"), DISKS.items()):
+        ours: list[Turn] = []
+        theirs: list[Turn] = []
+        for _ in range(args.rounds):
+            for server, rounds in zip(servers, (ours, theirs), strict=True):
+                rounds.append(await measure(server, LOADS[load], miss_s, args.seconds))
+        ratios = [own.per_second / other.per_second for own, other in zip(ours, theirs, strict=True)]
+        print(markdown.row(f"{load}, {disk} disk", cell(ours), f"{cell(theirs)}; {markdown.ratio(ratios)}"), flush=True)
 
 
 async def steady(_stack: ExitStack, args: argparse.Namespace) -> None:

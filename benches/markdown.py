@@ -1,6 +1,7 @@
 """Markdown tables, the form in which the benchmarks print their results."""
 
 from collections.abc import Iterable, Sequence
+from statistics import median
 
 
 def row(*cells: object) -> str:
@@ -13,6 +14,11 @@ def head(*names: str) -> str:
 
 def table(names: Sequence[str], rows: Iterable[Iterable[object]]) -> str:
     return "\n".join([head(*names), *(row(*cells) for cells in rows)])
+
+
+def ratio(rounds: Sequence[float]) -> str:
+    """The median of the rounds' ratios, and their range."""
+    return f"**{median(rounds):.2f}** ({min(rounds):.2f} to {max(rounds):.2f})"
 
 
 def tables_in(output: str) -> str:

@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from benches import markdown
-from benches.capped import capped, steady
+from benches.capped import capped, steady, turns
 from benches.usage import cpu_seconds, kibibytes
 from tests import launcher
 from tests.differential.wire import BATCH, EXECUTE, Connection, ServerError, parameters, sized
@@ -420,14 +420,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--baseline", type=Path, help="the build to compare with, from `updates` on")
     parser.add_argument("--memory-max", default="2GiB", help="[rows] memory_max")
-    parser.add_argument("--records", type=int, default=5_000_000, help="for `large`, `customers` and `capped`")
+    parser.add_argument("--records", type=int, default=5_000_000, help="for `large`, `customers`, `capped`, `turns`")
     parser.add_argument(
-        "--cap", type=int, default=1024, help="the memory of a server in MiB, for `capped` and `steady`"
+        "--cap", type=int, default=1024, help="the memory of a server in MiB, for `capped`, `turns` and `steady`"
     )
-    parser.add_argument("--seconds", type=int, default=60, help="for each measurement of those two")
+    parser.add_argument("--seconds", type=int, default=60, help="for each measurement of those three")
     parser.add_argument("--width", type=int, default=1, help="rows per partition, for `index`")
     parser.add_argument("--rounds", type=int, default=7)
-    comparisons = (updates, expiry, restart, cached, bank, customers, capped, steady)
+    comparisons = (updates, expiry, restart, cached, bank, customers, capped, turns, steady)
     run_experiment(parser, wide, queue, scan, index, vectors, large, *comparisons)
 
 

@@ -18,7 +18,7 @@ def cell(rounds: list[Figures], first: list[Figures] | None = None) -> str:
         text += f", up to {failed} % failed"
     if first and rounds is not first:
         ratios = [ours.per_second / max(theirs.per_second, 1) for ours, theirs in zip(first, rounds, strict=True)]
-        text += f"; **{median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f})"
+        text += f"; {markdown.ratio(ratios)}"
     return text
 
 
