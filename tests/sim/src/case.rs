@@ -57,16 +57,16 @@ impl Case {
             Some(number) => variation::world(seed, number, overrides, None),
             None => World::with_tape(seed, Options::of_seed(seed, overrides), Tape::recording(), None),
         };
-        let (world, report) = world.finish(seed);
+        let (options, decisions, report) = world.finish_for_replay(seed);
         let Violation { checker, verdict } = report.violation?;
         Some(Self {
             checker: checker.to_owned(),
             verdict,
             seed: seed.to_string(),
-            is_cql: matches!(world.options.language, Language::Cql(_)),
+            is_cql: matches!(options.language, Language::Cql(_)),
             mutant: overrides.mutant.map(|mutant| format!("{mutant:?}")),
-            decisions: world.tape.into_entries(),
-            options: world.options,
+            decisions,
+            options,
         })
     }
 
@@ -113,12 +113,12 @@ mod tests {
         (report.events, report.trace_hash, report.shape_hash, report.violation)
     }
 
-    fn assert_tapes_replay(seeds: u64) {
-        for seed in 1..=seeds {
+    fn assert_tapes_replay(seeds: impl IntoIterator<Item = u64>) {
+        for seed in seeds {
             let options = Options::of_seed(seed, &Overrides::default());
-            let (world, recorded) = World::with_tape(seed, options, Tape::recording(), None).finish(seed);
-            let (options, tape) = (world.options.clone(), Tape::playing(world.tape.into_entries()));
-            let (_, played) = World::with_tape(seed, options, tape, None).finish(seed);
+            let world = World::with_tape(seed, options, Tape::recording(), None);
+            let (options, decisions, recorded) = world.finish_for_replay(seed);
+            let (_, played) = World::with_tape(seed, options, Tape::playing(decisions), None).finish(seed);
             assert_eq!(fingerprint(recorded), fingerprint(played), "seed {seed}");
         }
     }
@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn replaying_a_tape_reproduces_the_recorded_run() {
-        assert_tapes_replay(12);
+        // In seed 40, the clients stop using the keys of a lost disk.
+        assert_tapes_replay((1..=12).chain([40]));
     }
 
     #[test]
@@ -145,7 +146,7 @@ mod tests {
         #[test]
         #[ignore = "needs a minute"]
         fn tapes_of_many_seeds_replay_and_change_nothing() {
-            super::assert_tapes_replay(120);
+            super::assert_tapes_replay(1..=120);
             super::assert_recording_changes_nothing(30);
         }
     }

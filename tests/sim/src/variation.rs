@@ -14,8 +14,7 @@ pub(crate) fn world<'a>(
     print: Option<&'a mut dyn FnMut(&str)>,
 ) -> World<'a> {
     let options = Options::of_seed(seed, overrides);
-    let (world, _) = World::with_tape(seed, options, Tape::recording(), None).finish(seed);
-    let (options, mut decisions) = (world.options.clone(), world.tape.into_entries());
+    let (options, mut decisions, _) = World::with_tape(seed, options, Tape::recording(), None).finish_for_replay(seed);
     let mut rng = stream(seed, (1 << 32) + u64::from(number));
     let percent = [2, 5, 12, 30][rng.index(4)];
     decisions.retain(|_, _| !rng.percent(percent));

@@ -52,7 +52,7 @@ use crate::node::SimNode;
 use crate::options::{Generator, Options, Overrides, TICK};
 use crate::report::{Counters, SeedReport, Violation};
 use crate::script::Sent;
-use crate::tape::Tape;
+use crate::tape::{Entries, Tape};
 use crate::variation;
 use crate::workload::Workload;
 use command_store::StoreInput;
@@ -283,6 +283,13 @@ impl<'a> World<'a> {
     fn at(&mut self, time: u64, event: Event) {
         self.sequence += 1;
         self.queue.push(Reverse(Queued { time: time.max(self.time), sequence: self.sequence, event }));
+    }
+
+    /// Like [`World::finish`], but returns what a replay needs: the decisions, and the options before faults changed them.
+    pub(crate) fn finish_for_replay(self, seed: u64) -> (Options, Entries, SeedReport) {
+        let options = self.options.clone();
+        let (world, report) = self.finish(seed);
+        (options, world.tape.into_entries(), report)
     }
 
     /// Runs to completion and performs the final checks.
