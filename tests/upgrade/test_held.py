@@ -1,12 +1,13 @@
 """An upgrade is held with all nodes on the current build, rolled back, repeated and finalised."""
 
+import json
 import shutil
 import unittest
 from contextlib import ExitStack
 from signal import SIGKILL, SIGTERM
 
 from . import changes, dataset_v3, dataset_v4, everything
-from .cluster import HOLD, released_cluster, wait_until
+from .cluster import HOLD, TIMEOUT, released_cluster, wait_until
 from .load import Writer, bank, gateway_session, repeating
 from .release import CURRENT_VERSION, NEW, OLD, RELEASED_VERSION, only_if
 from .test_rolling_v3 import COLUMNS, assert_no_node_complains
@@ -42,12 +43,26 @@ def configure(cluster, holds):
     cluster.configure({HOLD: RELEASED_VERSION} if holds else {})
 
 
-def roll(cluster, program, writers, nodes=None):
+def start_saturated(cluster, program, node):
+    """Under a load that takes all CPU time, `status` may rightly say that nodes pause, but nothing else."""
+
+    def only_pauses():
+        report = cluster.run(NEW, "status", "--json", "--timeout=20", "--config", cluster.config).stdout
+        return report and all("pauses repeatedly" in problem for problem in json.loads(report)["problems"])
+
+    cluster.start_degraded(program, node)
+    wait_until("status reports nothing but pauses", only_pauses, timeout=TIMEOUT)
+
+
+def roll(cluster, program, writers, nodes=None, is_saturated=False):
     configure(cluster, holds=program == NEW)
     for node in nodes or cluster.nodes:
         assert_no_node_complains(cluster)
         cluster.stop(SIGKILL if node % 2 else SIGTERM, node)
-        cluster.start(program, node)
+        if is_saturated:
+            start_saturated(cluster, program, node)
+        else:
+            cluster.start(program, node)
         for writer in writers:
             writer.wait_for_progress()
     # The running nodes keep their hold, and the release's commands can read the file.
@@ -115,15 +130,16 @@ class HeldUpgrade(unittest.TestCase):
             bank(cluster, "init", "--rf=3")
             with repeating(lambda seed: bank(cluster, "run", *load, f"--seed={seed}")):
                 await_more("accordd_delegated_total", cluster.nodes)
-                roll(cluster, NEW, [], nodes=[1, 2])
+                roll(cluster, NEW, [], nodes=[1, 2], is_saturated=True)
                 # The new nodes decline, and the released ones then run those transactions themselves.
                 await_more("accordd_undelegated_total", [3, 4])
-                roll(cluster, NEW, [], nodes=[3, 4])
+                roll(cluster, NEW, [], nodes=[3, 4], is_saturated=True)
                 self.assert_held(cluster)
-                roll(cluster, OLD, [])
+                roll(cluster, OLD, [], is_saturated=True)
                 await_more("accordd_delegated_total", cluster.nodes)
-                roll(cluster, NEW, [])
+                roll(cluster, NEW, [], is_saturated=True)
                 self.finalise(cluster, [])
+            cluster.wait_healthy(timeout=TIMEOUT)
             for node in cluster.nodes:
                 bank(cluster, "check", nodes=[node])
             assert_no_node_complains(cluster)
