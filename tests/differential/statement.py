@@ -67,11 +67,13 @@ class Operand(Tag):
 class BaseRead(Tag):
     """Says that the query `name` finds the rows of a view in its base table.
 
-    They start with the view's key, and end with the TTL of the key column that the base's key lacks, if there is one.
+    They start with the view's key. After the view's columns comes the TTL of the key column that the base's key lacks,
+    if there is one.
     """
 
     partition_width: int
     key_width: int
+    has_key_ttl: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -112,7 +112,7 @@ class ViewTest(unittest.TestCase):
             ((empty, second, first), right, None, None),
         ]:
             base = Outcome("rows", rows=((*second, key_ttl), (*first, None), (*empty, None), (None, b"x", None, None)))
-            statement = Statement("view", (BaseRead("", 1, 1), "SELECT"))
+            statement = Statement("view", (BaseRead("", 1, 1, has_key_ttl=True), "SELECT"))
             step = Step(statement, Outcome("rows", columns, ours), Outcome("rows", columns, theirs), base=base)
             self.assertEqual(listed_as(Difference(TABLE, [step], str(compare(step.ours, step.theirs)))), rule, ours)
 

@@ -43,7 +43,7 @@ def equals_base(difference: Difference, view: Outcome, *, caps_ttls: bool) -> bo
     expected = {}
     for row in step.base.rows:
         if None not in (key := row[: read.key_width]):
-            limit = row[width] if caps_ttls and len(row) > width else None
+            limit = row[width] if caps_ttls and read.has_key_ttl else None
             expected[key] = with_key_ttl(view.columns, row[:width], limit) if limit else row[:width]
     keys = [row[: read.key_width] for row in view.rows]
     if len(keys) != len(expected) or set(keys) != set(expected):

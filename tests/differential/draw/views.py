@@ -56,7 +56,10 @@ def check(cx: Context, name: str, layout: Table, filters: list[str]) -> Statemen
     selectors = names(layout.columns) + "".join(f", {call}({it.name})" for call in functions for it in layout.cells)
     key_ttl = "".join(f", ttl({it.name})" for it in layout.key if it in cx.table.cells)
     where = f" WHERE {' AND '.join(filters)} ALLOW FILTERING" if filters else ""
-    base = BaseRead(f"SELECT {selectors}{key_ttl} FROM {TABLE}{where}", len(layout.partition), len(layout.key))
+    # Cassandra can omit a row whose INSERT has expired, unless a cell that keeps it alive is selected.
+    others = "".join(f", {it.name}" for it in cx.table.cells if it not in layout.columns)
+    text = f"SELECT {selectors}{key_ttl}{others} FROM {TABLE}{where}"
+    base = BaseRead(text, len(layout.partition), len(layout.key), has_key_ttl=bool(key_ttl))
     return Statement("view", (base, f"SELECT {selectors} FROM {name}"), page_size=cx.rng.choice((0, 0, 3)))
 
 
