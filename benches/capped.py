@@ -24,7 +24,7 @@ from unittest.mock import patch
 
 from benches import markdown
 from benches.compare.postgres import Servers
-from tests.differential.wire import EXECUTE, Connection, ServerError, sized
+from tests.differential.wire import EXECUTE, Connection, ServerError, parameters, sized
 from tests.launcher import Cluster, Sandbox, replication
 from tests.slow_disk import SlowDisk
 
@@ -98,7 +98,7 @@ async def insist(connection: Connection, statement: bytes, values: list[bytes]) 
     deadline = time.monotonic() + STALL_MAX_S
     while True:
         try:
-            await connection.fetch(EXECUTE, statement, values, 5000)
+            await connection.request(EXECUTE, statement + parameters(values, 0, None, time.time_ns() // 1000))
             return
         except ServerError:
             if time.monotonic() > deadline:

@@ -210,7 +210,7 @@ def main() -> None:
     add("binary", type=Path)
     add("--cases", nargs="+", choices=CASES, help="all if not given; the last two only with --baseline")
     add("--baseline", type=Path, help="the binary with which `three` and `many-workers` compare")
-    add("--driver", type=Path, help="another binary that runs the load; that of 0.4.0 cannot choose any replica")
+    add("--driver", type=Path, help="another binary that runs the load")
     add("--clients", type=integer(1), default=40, help="for each node")
     add("--peak-clients", nargs="*", type=integer(1), default=(170,), help="further numbers, for the peak")
     add("--rounds", type=integer(1), default=3, help="of each comparison")

@@ -40,7 +40,7 @@ class Tables:
 
     def rate(self, keyspace: str, *command: str) -> float:
         began = time.monotonic()
-        self.box.run("workload", *command, *self.nodes.contacts(), f"--keyspace={keyspace}")
+        self.box.run("workload", *command, *self.nodes.contacts(), "--timestamps", f"--keyspace={keyspace}")
         return self.rows / (time.monotonic() - began)
 
     def load(self, keyspace: str) -> float:

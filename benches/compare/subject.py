@@ -65,7 +65,8 @@ class CqlSubject(Subject):
 
     def __init__(self, driver: Path, folder: Path, contacts: Sequence[str], customers: int) -> None:
         self.driver, self.folder, self.runs = driver, folder, 0
-        self.options = [f"--contact={contact}" for contact in contacts]
+        # Every driver attaches timestamps, and the replicas of accordd check the writes that have one.
+        self.options = ["--timestamps", *(f"--contact={contact}" for contact in contacts)]
         self.options += [f"--rf={len(contacts)}", f"--customers={customers}", f"--initial-balance={INITIAL_BALANCE}"]
         self.load_seconds = float(json.loads(self.bank("init"))["total_s"])
 

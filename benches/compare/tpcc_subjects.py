@@ -80,7 +80,8 @@ class AccorddDatabase(Database):
         self.tpcc("init", f"--rf={nodes}", *(f"--{name}={value}" for name, value in asdict(scale).items()))
 
     def tpcc(self, *args: str) -> str:
-        return run(self.driver, "workload", "tpcc", *args, *self.cluster.contacts(), cwd=self.cluster.box.dir)
+        options = ("--timestamps", *self.cluster.contacts())
+        return run(self.driver, "workload", "tpcc", *args, *options, cwd=self.cluster.box.dir)
 
     def measure(self, clients: int, seconds: int) -> Rates:
         self.runs += 1

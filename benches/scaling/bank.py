@@ -73,8 +73,8 @@ class Bank(Cluster):
             self.box.stack.callback(loop.call_soon_threadsafe, server.close)
 
     def command(self, action: str) -> list[str]:
-        customers = f"--customers={CUSTOMERS_PER_NODE * len(self.founders)}"
-        return ["workload", "simplebank", action, *self.contacts(self.founders), customers, "--format=json"]
+        options = (f"--customers={CUSTOMERS_PER_NODE * len(self.founders)}", "--timestamps", "--format=json")
+        return ["workload", "simplebank", action, *self.contacts(self.founders), *options]
 
     def start_load(self, kind: str, clients: int, *options: str) -> subprocess.Popen[str]:
         self.runs += 1
