@@ -58,6 +58,28 @@ def queries(results: str) -> str:
     return "**Queries.** " + "\n  ".join(lines)
 
 
+def memory(results: str) -> str:
+    ((size, rows),) = markdown.parse(results).items()
+    _, database = rows["read, real disk"]
+
+    def ratios(load: str) -> str:
+        return " and ".join(RATIO.findall(rows[f"{load}, {disk} disk"][database])[0] for disk in ("real", "slow"))
+
+    return (
+        f"**More data than memory.** With {size}, reads have {ratios('read')} times the throughput of {database} "
+        f"on the real disk and a slow one, and updates {ratios('update')}."
+    )
+
+
+def bulk(results: str) -> str:
+    (rows,) = markdown.parse(results).values()
+    ratios = [float(cells["Ratio"]) for cells in rows.values()]
+    return (
+        f"**Bulk work.** Loads, exports, backups, jobs and builds take {min(ratios):g} to {max(ratios):g} times as "
+        f"long as in PostgreSQL, and accordd loses {sum(ratio > 1 for ratio in ratios)} of {len(ratios)}."
+    )
+
+
 def regions(results: str) -> str:
     rows = markdown.parse(results)["Round trips"]
 
@@ -103,6 +125,8 @@ def summary(results: dict[str, str]) -> str:
     sentences = {
         "curve": curve,
         "queries": queries,
+        "memory": memory,
+        "bulk": bulk,
         "regions": regions,
         "scale-out": scaling,
         "sick-node": sick_node,

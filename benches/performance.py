@@ -1,6 +1,6 @@
 """Measures docs/reference/performance.md again, and rewrites its tables, its plots and the README's headlines.
 
-It runs the commands that the page shows. That takes about two hours, and needs an idle machine with the programs that
+It runs the commands that the page shows. That takes about three hours, and needs an idle machine with the programs that
 benches/README.md lists.
 """
 
@@ -72,8 +72,9 @@ def tables_of(command: str, binary: Path) -> str:
 def measure(name: str, commands: list[str], binary: Path) -> None:
     results = "\n\n".join(tables_of(command, binary) for command in commands)
     if name == "compare":
-        # This report also has the conditions, such as whether Cassandra was warm. The page omits its last table.
-        results = COMPARED.with_suffix(".md").read_text().partition("| Per transaction |")[0]
+        # This report also has the conditions, such as whether Cassandra was warm.
+        table, _legend, conditions, _costs = COMPARED.with_suffix(".md").read_text().split("\n\n")
+        results = f"{table}\n\n{conditions}"
     if name in ("compare", "curve"):
         shutil.copy(ROOT / f"target/{name}.svg", ROOT / "docs/figures")
     PAGE.write_text(with_results(PAGE.read_text(), name, results))

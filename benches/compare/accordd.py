@@ -73,7 +73,6 @@ class Accordd(CqlSubject):
             self.conditions = "syncs the journal of a quorum before it answers; peer frames carry a MAC"
         self.cluster = start_cluster(stack, spec, port, nodes)
         super().__init__(driver, folder, [self.cluster.contact(node) for node in self.cluster.running], customers)
-        self.conditions += f". Loading the customers and reading them back took {self.load_seconds:.1f} s"
 
     def metrics(self, *prefixes: str) -> tuple[int, ...]:
         """For each prefix, the sum of the samples of all nodes that start with it."""

@@ -102,7 +102,6 @@ def turns_table(turns: dict[Bank, Turns]) -> str:
     rows = [
         ["Transfers per second", *rates, change(aged.rates, fresh.rates)],
         ["CPU time of all nodes for a Transfer", *costs, f"{100 * (aged.cpu_us / fresh.cpu_us - 1):+.1f} %"],
-        ["loading the customers and reading them back", *(f"{bank.load_seconds:.0f} s" for bank in turns), ""],
         ["peak memory of a node", *(f"{size >> 10:,} MiB" for size in memory), ""],
         ["row files of a node", *(f"{size >> 20:,} MiB" for size in files), ""],
     ]

@@ -179,6 +179,19 @@ class PerformancePageTest(unittest.TestCase):
         self.assertIn("Against X, accordd takes 0.05 to 3 times the CPU time, and loses 1 of 2 queries", text)
         self.assertIn("Against Y, accordd takes 0.5 to 0.5 times the CPU time, and loses 0 of 1 queries", text)
 
+    def test_the_headlines_keep_the_loads_and_disks_of_large_data_apart(self) -> None:
+        ratios = {"read, real": 1, "read, slow": 2, "update, real": 3, "update, slow": 4}
+        rows = [[f"{name} disk", "6/s", f"8/s; **0.{ratio}** (0.01 to 1.10)"] for name, ratio in ratios.items()]
+        text = headlines.memory(markdown.table(["9 rows in 1 MiB", "accordd", "X"], rows))
+        self.assertRegex(
+            text, "9 rows in 1 MiB, reads have 0.1 and 0.2 times the throughput of X .*updates 0.3 and 0.4"
+        )
+
+    def test_the_headlines_count_the_bulk_tasks_that_take_longer_than_elsewhere(self) -> None:
+        rows = [[name, "1 s", "1 s", ratio] for name, ratio in (("a", "10.0"), ("b", "0.5"), ("c", "2.0"))]
+        text = headlines.bulk(markdown.table(["9 rows", "accordd", "PostgreSQL", "Ratio"], rows))
+        self.assertIn("take 0.5 to 10 times as long as in PostgreSQL, and accordd loses 2 of 3", text)
+
     def test_the_change_with_age_ignores_the_speed_of_the_machine_but_not_a_stall(self) -> None:
         self.assertEqual(aging.change([90, 180, 45], [100, 200, 50]), "-10.0 ± 0.0 %")
         self.assertEqual(aging.change([100, 100, 100, 0], [100] * 4), "-25.0 ± 50.0 %")
